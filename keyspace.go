@@ -77,6 +77,9 @@ func (a *Admin) ExportKeyspace(ctx context.Context, name string, w io.Writer) (r
 // serves until the new one has reached its voters. The name then moves in one step. The old
 // keyspace is kept for a day, suspended, under a name that Imported.Notes gives. If a majority of
 // its replicas cannot be told of the replacement, it is kept until an operator deletes it.
+//
+// The new keyspace keeps the users, roles and Auth switch of the old one, unless o.SavedUsers is
+// set. A snapshot of etcd must be an export of the same tenant, unless o.Provenance allows another.
 func (a *Admin) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o RestoreOptions) (Imported, error) {
 	return a.keyspaces().Restore(ctx, name, r, o)
 }

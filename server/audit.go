@@ -54,6 +54,8 @@ func restoredText(t *task) string {
 		return fmt.Sprintf("from keyspace %s at revision %d", r.From, r.Revision)
 	case r.From != "":
 		return "from keyspace " + r.From
+	case r.Replace && (r.SavedUsers || r.Provenance.OtherTenant):
+		return "in place, with the saved users"
 	case r.Replace:
 		return "in place"
 	}

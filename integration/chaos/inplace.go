@@ -86,7 +86,8 @@ func (r *run) restoreInPlace(ctx context.Context, fault *activeFault) error {
 			if err := r.restartDue(); err != nil {
 				return err
 			}
-			return r.cluster.Command(ctx, r.cluster.Members(), "keyspace", "restore", inPlaceName, "--from", r.exportPath(), "--yes")
+			return r.cluster.Command(ctx, r.cluster.Members(),
+				"keyspace", "restore", inPlaceName, "--from", r.exportPath(), "--other-tenant", "--yes")
 		})
 		if err != nil {
 			return err

@@ -224,7 +224,8 @@ func keyspaceCommands() []raceCommand {
 }
 
 // restoreCommand replaces the keyspace by one with a single key. A state brings its own quota, and
-// an export keeps that of the keyspace.
+// an export keeps that of the keyspace. An export names its tenant, so it is restored with
+// --other-tenant, which also takes a reserved name.
 func restoreCommand(name, letter string, isState bool) raceCommand {
 	return raceCommand{
 		name: name, span: lengthy, replaces: true,
@@ -233,6 +234,9 @@ func restoreCommand(name, letter string, isState bool) raceCommand {
 				return false
 			}
 			if !s.exists {
+				if !isState {
+					s.others = mustPass
+				}
 				return ifFree(letter)(s)
 			}
 			s.replaced = withKeyspace(s.replaced, s.keys)
@@ -240,11 +244,10 @@ func restoreCommand(name, letter string, isState bool) raceCommand {
 			return true
 		},
 		give: func(ctx context.Context, r *race, c *client.Client) error {
-			file := r.exports[letter]
-			if isState {
-				file = r.states[letter]
+			file, options := r.states[letter], client.RestoreOptions{Replace: true, State: isState}
+			if !isState {
+				file, options.Provenance = r.exports[letter], &catalog.Provenance{OtherTenant: true}
 			}
-			options := client.RestoreOptions{Replace: true, State: isState}
 			restored, err := c.RestoreKeyspace(ctx, r.name, bytes.NewReader(file), options)
 			if strings.Contains(strings.Join(restored.Notes, "\n"), "no majority of the replaced keyspace") {
 				r.warnedOfSilence.Store(true)

@@ -28,6 +28,8 @@ const (
 	// The length of every database is a multiple of sector. So if a file is 32 bytes longer than
 	// such a multiple, it ends with a checksum.
 	sector = 512
+	// gzipMagic begins a gzip file.
+	gzipMagic = "\x1f\x8b"
 )
 
 // formats lists kinds of files that people mistake for a snapshot of etcd. Each entry has an
@@ -77,12 +79,11 @@ func (db *tempDatabase) ReadAt(b []byte, off int64) (int, error) {
 // file. It unpacks gzip if necessary. dir is the file's directory, whose free space is checked.
 func (db *tempDatabase) receive(r io.Reader, dir string) error {
 	in := bufio.NewReaderSize(r, bufferBytes)
-	magic, err := in.Peek(2)
+	magic, err := in.Peek(len(gzipMagic))
 	if err != nil && err != io.EOF {
 		return err
 	}
-	// These two bytes begin a gzip file.
-	if string(magic) != "\x1f\x8b" {
+	if string(magic) != gzipMagic {
 		return db.copy(in, dir)
 	}
 

@@ -5,7 +5,6 @@ package etcd_test
 import (
 	"bytes"
 	"errors"
-	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -24,27 +23,6 @@ import (
 	"flotilla/server/etcd/etcdtest"
 	"flotilla/snapshotstream/archive"
 )
-
-// beforeEnd is an empty reader that calls a function when it is first read.
-type beforeEnd func()
-
-func (f beforeEnd) Read([]byte) (int, error) {
-	f()
-	return 0, io.EOF
-}
-
-// meanwhile returns a reader of input that calls do when a restore has read nearly all of it.
-func meanwhile(input []byte, do func()) io.Reader {
-	last := len(input) - 1
-	return io.MultiReader(bytes.NewReader(input[:last]), beforeEnd(do), bytes.NewReader(input[last:]))
-}
-
-func exportOf(t *testing.T, admin admintest.Admin, name string) []byte {
-	t.Helper()
-	var b bytes.Buffer
-	mustValue(admin.Lifecycle.Export(t.Context(), name, &b))
-	return b.Bytes()
-}
 
 func quotaOf(t *testing.T, c *etcdtest.Cluster, name string) int64 {
 	t.Helper()
@@ -120,13 +98,13 @@ func TestARestoreWarnsOfAKeyspaceThatFellSilent(t *testing.T) {
 				time.Sleep(5 * time.Second) // the others notice the death
 			}
 
-			restored, err := admin.Lifecycle.Restore(ctx, "a", meanwhile(export, createAndKill), flotilla.RestoreOptions{Replace: true})
+			restored, err := admin.Lifecycle.Restore(ctx, "a", meanwhile(export, createAndKill), ofOtherTenant)
 			if existsAtStart {
 				// The operator has confirmed the replacement of a keyspace that could still be
 				// stopped.
 				wantError(t, equal(flotilla.CodeOf(err), flotilla.CodeConflict), nil)
 				again := bytes.NewReader(exportOf(t, admin, "original"))
-				restored, err = admin.Lifecycle.Restore(ctx, "a", again, flotilla.RestoreOptions{Replace: true})
+				restored, err = admin.Lifecycle.Restore(ctx, "a", again, ofOtherTenant)
 			}
 			wantError(t, err, nil)
 			if notes := strings.Join(restored.Notes, "\n"); strings.Count(notes, "a link or a fence") != 1 {

@@ -87,6 +87,7 @@ func TestCallsKeepTheirBytes(t *testing.T) {
 		[]byte{1, 2},
 		"0102",
 	)
+	peerrpctest.Golden(t, usersService, "keyspace.users", usersRequest{7, true}, "9207c3", []byte{1, 2}, "0102")
 	peerrpctest.Golden(t, logEndService, "keyspace.log-end", 300, "cd012c", logEnd{2, 9}, "920209")
 	peerrpctest.Golden(
 		t,

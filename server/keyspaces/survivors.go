@@ -107,6 +107,16 @@ type survivorSearch struct {
 	failures map[flotilla.NodeID]error
 }
 
+func newSurvivorSearch(via peerrpc.Caller, id flotilla.GroupID) *survivorSearch {
+	return &survivorSearch{
+		via:      via,
+		group:    id,
+		progress: map[flotilla.NodeID]replicaProgress{},
+		logEnds:  map[flotilla.NodeID]logEnd{},
+		failures: map[flotilla.NodeID]error{},
+	}
+}
+
 // exportFurthest finds the most advanced replica among nodes, and makes it write an export.
 func exportFurthest(
 	ctx context.Context,
@@ -114,13 +124,7 @@ func exportFurthest(
 	nodes []flotilla.NodeID,
 	id flotilla.GroupID,
 ) (exportHandle, error) {
-	search := survivorSearch{
-		via:      via,
-		group:    id,
-		progress: map[flotilla.NodeID]replicaProgress{},
-		logEnds:  map[flotilla.NodeID]logEnd{},
-		failures: map[flotilla.NodeID]error{},
-	}
+	search := newSurvivorSearch(via, id)
 	for since := time.Now(); ; {
 		search.collectProgress(ctx, nodes)
 		if ctx.Err() != nil {

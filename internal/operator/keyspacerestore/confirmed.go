@@ -48,7 +48,7 @@ func (a *applier) findHolder(ctx context.Context) (holder wire.GroupID, _ error)
 	return holder, err
 }
 
-// completeOptions adds to o what was confirmed, the provenance and the policy.
+// completeOptions adds to o what was confirmed, the provenance, the choice of users and the policy.
 func (a *applier) completeOptions(ctx context.Context, o *client.RestoreOptions) error {
 	if o.Recover && a.isTaken {
 		return nil
@@ -61,13 +61,15 @@ func (a *applier) completeOptions(ctx context.Context, o *client.RestoreOptions)
 	if err != nil {
 		return err
 	}
-	a.addProvenance(o, upgrade.Level)
+	a.level = upgrade.Level
+	a.addProvenance(o)
 	if !o.Replace {
 		return nil
 	}
 
 	if !o.Recover { // The plan of a recovery says what it expects.
 		o.Free, o.Over = !a.isTaken, a.holder
+		a.chooseUsers(o)
 	}
 	if !a.isTaken {
 		o.Policy = a.policyForSwap(ctx)

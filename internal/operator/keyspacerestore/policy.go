@@ -12,6 +12,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/tenant/certauth"
+	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
 	"flotilla/internal/host/steward"
 	"flotilla/raft/wire"
@@ -87,8 +88,8 @@ type applier struct {
 	// the free name, and hasRevokedName that the restore has repeated a revocation of that name.
 	provenance                     catalog.Provenance
 	hasCheckedName, hasRevokedName bool
-	// isUpgrading says that the cluster is below upgrade level 10.
-	isUpgrading bool
+	// level is the cluster's upgrade level.
+	level level.Level
 	// withName has an element for each change of access that is to come together with the name, by
 	// its description: nil, or why that is left out.
 	withName map[string]error

@@ -5,7 +5,8 @@
 //   - The restored keyspace's revision is raised above the last one that the backup has for its
 //     name, so that no client sees a revision twice.
 //   - A keyspace that replaces a live one keeps the live keyspace's policy, which is newer. The
-//     policy is the trusted CAs, the settings and the revoked certificates.
+//     policy is the trusted CAs, the settings and the revoked certificates. The node keeps its
+//     users too.
 //   - The restore is refused if the name belongs to another tenant than the saved state, or is
 //     reserved for one.
 //   - A keyspace that is brought back under a free name gets its saved policy. Revocations are
@@ -59,7 +60,8 @@ type Request struct {
 	Source Source
 	// DataOnly leaves out the saved trust, settings and revocations.
 	DataOnly bool
-	// OtherTenant allows a restore that would fail with an *OtherTenantError.
+	// OtherTenant allows a restore that would fail with an *OtherTenantError. It implies
+	// Options.SavedUsers.
 	OtherTenant bool
 	// Timeout bounds each request to the cluster, except the transfer of the data.
 	Timeout time.Duration

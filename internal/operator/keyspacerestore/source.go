@@ -3,11 +3,14 @@ package keyspacerestore
 import (
 	"cmp"
 	"context"
+	"errors"
+	"io"
 	"os"
 	"sync"
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/tenant/certauth"
+	"flotilla/mvcc/etcdfile"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"
@@ -21,7 +24,7 @@ import (
 //     does not reuse revisions that clients saw after the state was saved.
 //
 // Either function is nil if the source cannot tell. So the zero value stands for a source that has
-// nothing but keys, such as a snapshot of etcd.
+// nothing but keys. Only the node then checks whose they are.
 type Source struct {
 	// policy reads the saved policy.
 	policy func(context.Context) (backup.Terms, error)
@@ -29,6 +32,18 @@ type Source struct {
 	bump func(ctx context.Context, live int64) (int64, error)
 	// ownGroup is the group with that state, if it is one of this cluster, and otherwise 0.
 	ownGroup wire.GroupID
+	// origin is set for a snapshot of etcd.
+	origin *etcdfile.Origin
+}
+
+// FromSnapshotOfEtcd returns the Source for the snapshot of etcd in r, which names its tenant if it
+// is a keyspace's export. It also returns a reader that yields all of r.
+func FromSnapshotOfEtcd(r io.Reader) (_ Source, whole io.Reader, _ error) {
+	origin, whole, err := etcdfile.PeekOrigin(r)
+	if errors.As(err, new(etcdfile.Fault)) {
+		return Source{}, whole, nil // The node says what is wrong with the file.
+	}
+	return Source{origin: &origin}, whole, err
 }
 
 // readOnce returns a function that calls read only the first time, or nil if read is nil.

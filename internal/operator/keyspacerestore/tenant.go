@@ -41,8 +41,10 @@ func (e *OtherTenantError) Error() string {
 	return text
 }
 
-// readProvenance learns from the saved policy whose the saved state is. unread is why it cannot. A
-// source without a policy, such as a snapshot of etcd, leaves the provenance of a new tenant.
+var errNoTenant = errors.New("the file names no tenant, because etcd or a node before version 0.11 has written it")
+
+// readProvenance learns from the saved policy, or from an export, whose the saved state is. unread
+// is why it cannot. The provenance is then that of a new tenant.
 func (a *applier) readProvenance(ctx context.Context, q *Request) (unread, err error) {
 	if q.Source.policy != nil {
 		var saved backup.Terms
@@ -52,18 +54,26 @@ func (a *applier) readProvenance(ctx context.Context, q *Request) (unread, err e
 		}
 		a.provenance = saved.Provenance
 	}
+	if origin := q.Source.origin; origin != nil {
+		a.provenance = origin.Describe(a.provenance)
+		if origin.Tenant == 0 {
+			unread = errNoTenant
+		}
+	}
 	a.provenance.Restores, a.provenance.OtherTenant = true, q.OtherTenant
 	return unread, nil
 }
 
-// checkLiveTenant returns an *OtherTenantError if the live keyspace is another tenant's than the
-// saved state. It passes if either has no tenant id.
+// checkLiveTenant returns an *OtherTenantError unless the saved state is known to be of the live
+// keyspace's tenant. The node checks that again, but only after the operator's confirmation.
 func (a *applier) checkLiveTenant(ctx context.Context, q *Request) error {
 	if q.Source.ownGroup != 0 && q.Source.ownGroup == a.holder {
+		a.provenance.OtherTenant = q.OtherTenant
 		return nil
 	}
 	unread, err := a.readProvenance(ctx, q)
-	if err != nil || q.Source.policy == nil || q.OtherTenant {
+	hasOnlyKeys := q.Source.policy == nil && q.Source.origin == nil
+	if err != nil || hasOnlyKeys || q.OtherTenant {
 		return err
 	}
 	live, err := a.readLive(ctx)
@@ -98,29 +108,44 @@ func (a *applier) checkFreeName(ctx context.Context, q *Request) error {
 	return err
 }
 
-// addProvenance adds the provenance to o, if the cluster at the upgrade level at has a use for it.
-func (a *applier) addProvenance(o *client.RestoreOptions, at level.Level) {
-	if at < level.Version10 && !a.hasCheckedName {
+// addProvenance adds the provenance to o, if the cluster at its upgrade level has a use for it.
+func (a *applier) addProvenance(o *client.RestoreOptions) {
+	isUpgrading := a.level < level.Version10
+	if isUpgrading && !a.hasCheckedName && !a.provenance.OtherTenant {
 		return
 	}
-	o.Provenance, a.isUpgrading = &a.provenance, at < level.Version10
+	o.Provenance = &a.provenance
 	// Below upgrade level 10 the revocation of a name counts as its reservation. The name has been
 	// checked, and must not be refused for the revocation that this restore has repeated.
-	if a.isUpgrading && a.hasRevokedName {
+	if isUpgrading && a.hasRevokedName {
 		o.Provenance.OtherTenant = true
 	}
 }
 
-// send sends the data. During a rolling upgrade it may reach only nodes that cannot read a
-// provenance, and need none. Those refuse the request before they ask for any data.
+// send sends the data. During a rolling upgrade it may reach only nodes that cannot read the choice
+// of users, or not even a provenance, which they do not need. Those refuse the request before they
+// ask for any data.
 func (a *applier) send(ctx context.Context, data io.Reader, o client.RestoreOptions) (client.Imported, error) {
 	counted := &byteio.CountingWriter{To: io.Discard}
 	imported, err := a.cluster.RestoreKeyspace(ctx, a.name, io.TeeReader(data, counted), o)
-	if errors.Is(err, client.ErrUsage) && o.Provenance != nil && counted.N == 0 && a.isUpgrading {
-		o.Provenance = nil
-		return a.cluster.RestoreKeyspace(ctx, a.name, data, o)
+	if !errors.Is(err, client.ErrUsage) || counted.N > 0 {
+		return imported, err
 	}
-	return imported, err
+
+	switch {
+	case (o.LiveUsers || o.SavedUsers) && a.level < level.Version11:
+		if o.LiveUsers {
+			if data, err = a.checkNoUsers(ctx, data); err != nil {
+				return imported, err
+			}
+		}
+		o.LiveUsers, o.SavedUsers = false, false
+	case o.Provenance != nil && a.level < level.Version10:
+		o.Provenance = nil
+	default:
+		return imported, err
+	}
+	return a.send(ctx, data, o)
 }
 
 // readLive describes the keyspace that has the name.

@@ -6,8 +6,15 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
+	"flotilla/mvcc/etcdfile"
 	"flotilla/server/backup"
 )
+
+func exportOf(tenant, lineage uint64) func(*fake, *Request) {
+	return func(_ *fake, q *Request) {
+		q.Source = Source{origin: &etcdfile.Origin{Tenant: tenant, Lineage: lineage}}
+	}
+}
 
 // The saved state is that of tenant 1, whose lineage is 10. Tenant 2 has the name now.
 func TestRestoreInPlaceTakesOnlyTheSameTenantsState(t *testing.T) {
@@ -23,8 +30,12 @@ func TestRestoreInPlaceTakesOnlyTheSameTenantsState(t *testing.T) {
 			f.present = ops.DescribedKeyspace{Tenant: 1}
 			f.policy, f.policyErr = backup.Terms{}, backup.ErrNoMoment
 		}, true},
-		"a snapshot of etcd": {func(_ *fake, q *Request) { q.Source = Source{} }, false},
-		"meant":              {func(_ *fake, q *Request) { q.OtherTenant = true }, false},
+		"left to the node":     {func(_ *fake, q *Request) { q.Source = Source{} }, false},
+		"a snapshot of etcd":   {exportOf(0, 0), true},
+		"another's export":     {exportOf(1, 10), true},
+		"its own export":       {exportOf(2, 2), false},
+		"its standby's export": {exportOf(3, 2), false},
+		"meant":                {func(_ *fake, q *Request) { q.OtherTenant = true }, false},
 	} {
 		f := &fake{live: 7, present: ops.DescribedKeyspace{Tenant: 2, Lineage: 2}}
 		f.policy = backup.Terms{Tenant: 1, Provenance: catalog.Provenance{Tenant: 1, Lineage: 10}}

@@ -46,7 +46,8 @@ func RestoreCommand(sh *shell.Shell) *cli.Command {
 			cmdline.Text("quota", "", "the new quota, a `SIZE` like 8GiB"),
 			cmdline.Toggle("renumber", "shorten revisions of more than 14 digits, which Lua rounds; all clients must then be restarted"),
 			cmdline.Toggle("data-only", "restore a deleted keyspace without its saved trust, settings and revocations"),
-			cmdline.Toggle("other-tenant", "restore although the name belongs to another tenant, or is reserved for one; that tenant's clients then read the keys"),
+			cmdline.Toggle("other-tenant", "restore although the saved keys are not known to be those of the name's tenant, whose clients then read them; implies --saved-users"),
+			cmdline.Toggle("saved-users", "replace the keyspace's users, roles and Auth switch by the saved ones; passwords that were changed since work again"),
 			cmdline.Toggle("yes", "confirm the replacement, or the saved trust of a keyspace that is gone; required without a terminal")),
 		Action: sh.Action(keyspaceRestore),
 	}
@@ -152,6 +153,7 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 		Replace:  s.Text("as") == "",
 		Renumber: s.On("renumber"),
 	}
+	x.options.SavedUsers = x.options.Replace && s.On("saved-users")
 	if err := catalog.CheckKeyspaceName(x.targetName); err != nil && x.targetName != x.name {
 		s.Refuse("--as: %w", err)
 	}
@@ -502,7 +504,12 @@ func (x *restorer) fromFile(path string) error {
 	in := bufio.NewReaderSize(f, protocol.MaxPieceBytes)
 	// A file that is no archive is taken for a snapshot of etcd, which the cluster checks.
 	if lead, _ := in.Peek(archive.LeadBytes); !archive.Begins(lead) {
-		return x.send(in, shell.SizeOf(f), "the contents of "+path)
+		var whole io.Reader
+		x.source, whole, err = keyspacerestore.FromSnapshotOfEtcd(shell.Interruptible(x.BaseCtx, in))
+		if err != nil {
+			return err
+		}
+		return x.send(whole, shell.SizeOf(f), "the contents of "+path)
 	}
 
 	saved, err := archive.NewReader(in)
@@ -576,7 +583,11 @@ func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 		if e.IsFree {
 			hint += "run 'flotilla keyspace reuse " + e.Name + "' first, which revokes those clients' certificates, "
 		}
-		err = exit.New(exit.Refused, err, hint+"or add --other-tenant if those clients are to have the keys")
+		err = exit.New(exit.Refused, err, hint+"or add --other-tenant if those clients are to have the keys and the saved users")
+	}
+	if errors.Is(err, keyspacerestore.ErrCannotKeepUsers) {
+		err = exit.New(exit.Refused, err,
+			"nothing was changed; upgrade the nodes, or add --saved-users, with which the saved passwords and rights work again")
 	}
 	if e, ok := errors.AsType[*keyspacerestore.RevokeError](err); ok {
 		err = exit.New(exit.Classify(e.Err).Code, e, "nothing was restored; --data-only restores it without revocations, trust and settings")

@@ -22,14 +22,18 @@ import (
 //
 // The question comes with two kinds of warnings:
 //   - Costs say what is lost, such as the live keyspace's data, which x.Content describes.
-//   - Rights say who gains or loses access, because the restore brings back the saved users and the
+//   - Rights say who gains or loses access if the restore brings back the saved users and the
 //     saved setting of Auth. x.Effects asks the cluster for the present setting, and
 //     effectOfRestore compares that with the saved one.
 //
 // With --yes (x.yes) nothing is asked, and only the warnings about rights are printed.
 func (x *restorer) confirmReplace(what string) error {
+	effect := effectOfKeptUsers(x.head)
+	if x.options.SavedUsers || x.otherTenant {
+		effect = effectOfRestore(x.head)
+	}
 	if x.yes {
-		x.sh.Warn(x.Effects(effectOfRestore(x.head), x.name))
+		x.sh.Warn(x.Effects(effect, x.name))
 		return nil
 	}
 
@@ -41,7 +45,7 @@ func (x *restorer) confirmReplace(what string) error {
 		Question: fmt.Sprintf("Replace keyspace %s by %s?", x.name, what),
 		Costs:    costs,
 	}
-	loss.Rights = x.Effects(effectOfRestore(x.head), x.name)
+	loss.Rights = x.Effects(effect, x.name)
 	// Renumber replaces very large revisions with smaller ones.
 	if x.options.Renumber {
 		loss.Costs = append(loss.Costs, "its revision may fall: restart all its clients, or their watches stay silent")
@@ -113,19 +117,35 @@ func (x *restorer) confirmAccess(policy backup.Terms) error {
 	return nil
 }
 
-// effectOfRestore returns a function that describes how restoring a state changes etcd's Auth in a
-// keyspace. The function returns "" if nothing changes.
+// effectOfKeptUsers is effectOfRestore for a restore that keeps the users. That changes access only
+// if no replica knows them, and the saved state has none.
+func effectOfKeptUsers(saved *state.Head) connect.Effect {
+	return func(name string, current ops.AccessSummary) string {
+		if current.AuthOn || current.AuthOff || (saved != nil && saved.Auth.Enabled) {
+			return ""
+		}
+		return fmt.Sprintf("only if keyspace %s uses etcd's Auth, none of its replicas answers, and the saved state has no users: %s",
+			name, accessWithoutAuth(current))
+	}
+}
+
+// accessWithoutAuth says who has access to a keyspace while Auth is off.
+func accessWithoutAuth(current ops.AccessSummary) string {
+	if current.Open {
+		return "the keyspace is open, so anyone may read and change all keys without a password"
+	}
+	return "clients that have only a password are locked out, and clients of a trusted CA or a proxy may do everything"
+}
+
+// effectOfRestore returns a function that describes how restoring a state with its saved users
+// changes etcd's Auth in a keyspace. The function returns "" if nothing changes.
 //
 // Both in the saved state and in the live keyspace, Auth may be on, off or unknown. saved is the
 // header of the state, and is nil if the saved setting is unknown. current describes the live
 // keyspace, and has neither AuthOn nor AuthOff set if the keyspace has not answered.
 func effectOfRestore(saved *state.Head) connect.Effect {
 	return func(name string, current ops.AccessSummary) string {
-		withoutAuth := "clients that have only a password are locked out, and clients of a trusted CA or a proxy may do everything"
-		if current.Open {
-			withoutAuth = "the keyspace is open, so anyone may read and change all keys without a password"
-		}
-
+		withoutAuth := accessWithoutAuth(current)
 		switch {
 		case saved == nil:
 			return effectOfUnknownAuth(name, current, withoutAuth)

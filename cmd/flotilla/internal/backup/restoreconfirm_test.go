@@ -34,6 +34,14 @@ func TestARestoreSaysWhoGainsAndLoses(t *testing.T) {
 	}
 }
 
+func TestARestoreThatKeepsTheUsersWarnsOnlyIfTheyMayBeUnknown(t *testing.T) {
+	for now, warns := range map[ops.AccessSummary]bool{{AuthOn: true}: false, {AuthOff: true}: false, {}: true} {
+		if got := effectOfKeptUsers(nil)("a", now); (got != "") != warns {
+			t.Errorf("%+v: %q", now, got)
+		}
+	}
+}
+
 func TestPeekHeadPassesOnWhatIsNoState(t *testing.T) {
 	for _, text := range []string{"", strings.Repeat("no state ", 100_000)} {
 		head, whole, err := peekHead(strings.NewReader(text))

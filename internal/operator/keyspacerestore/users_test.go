@@ -1,0 +1,84 @@
+package keyspacerestore
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"testing"
+
+	"flotilla/client"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/level"
+	"flotilla/internal/format/state"
+	"flotilla/internal/testutil/testenv"
+	"flotilla/server/backup"
+)
+
+// oldNodes is a cluster of version 0.10, which refuses any choice of users.
+type oldNodes struct {
+	*fake
+	access   ops.AccessSummary
+	received []byte
+}
+
+func (c *oldNodes) Command(ctx context.Context, name string, request []byte) ([]byte, error) {
+	switch name {
+	case ops.ShowUpgrade.Name:
+		return ops.ShowUpgrade.EncodeReply(ops.Upgrade{Level: level.Version10})
+	case ops.ShowAccess.Name:
+		return ops.ShowAccess.EncodeReply(c.access)
+	}
+	return c.fake.Command(ctx, name, request)
+}
+
+func (c *oldNodes) RestoreKeyspace(
+	_ context.Context,
+	_ string,
+	r io.Reader,
+	o client.RestoreOptions,
+) (_ client.Imported, err error) {
+	if o.LiveUsers || o.SavedUsers {
+		return client.Imported{}, client.ErrUsage
+	}
+	c.received, err = io.ReadAll(r)
+	return client.Imported{}, err
+}
+
+func TestOldNodesTakeTheSavedUsersOnlyIfAsked(t *testing.T) {
+	on, off := ops.AccessSummary{AuthOn: true}, ops.AccessSummary{AuthOff: true}
+	for name, c := range map[string]struct {
+		live       ops.AccessSummary
+		saved      state.Auth
+		savedUsers bool
+		want       error
+	}{
+		"no users":       {live: off},
+		"live users":     {live: on, want: ErrCannotKeepUsers},
+		"unknown users":  {want: ErrCannotKeepUsers},
+		"saved users":    {live: off, saved: state.Auth{Revision: 2}, want: ErrCannotKeepUsers},
+		"they are meant": {live: on, saved: state.Auth{Revision: 2}, savedUsers: true},
+	} {
+		var data bytes.Buffer
+		testenv.Must(t, state.NewWriter(&data, state.Head{Revision: 1, Auth: c.saved}).Close())
+		cluster := &oldNodes{fake: &fake{live: 7}, access: c.live}
+		q := cluster.request()
+		q.Options.SavedUsers = c.savedUsers
+		q.Data = func() io.Reader { return bytes.NewReader(data.Bytes()) }
+
+		_, err := Keyspace(t.Context(), cluster, q)
+		if !errors.Is(err, c.want) || bytes.Equal(cluster.received, data.Bytes()) != (err == nil) {
+			t.Errorf("%s: %d bytes have arrived: %v", name, len(cluster.received), err)
+		}
+	}
+}
+
+func TestOtherTenantImpliesTheSavedUsersAlsoForTheLiveGroup(t *testing.T) {
+	f := &fake{live: 7}
+	q := f.request()
+	q.Source, q.OtherTenant = FromBackup(f, "a", &backup.State{Group: 7}, true), true
+	_, err := Keyspace(t.Context(), f, q)
+	if err != nil || f.options.LiveUsers || !f.options.Provenance.OtherTenant {
+		t.Errorf("%+v: %v", f.options, err)
+	}
+}

@@ -50,8 +50,11 @@ func (o Origin) Describe(p catalog.Provenance) catalog.Provenance {
 }
 
 // Mark writes o into start, which has at least the first two pages of a Database. The file's
-// checksum must be computed afterwards.
+// checksum must be computed afterwards. The zero Origin needs no mark.
 func (o Origin) Mark(start []byte) {
+	if o.Tenant == 0 {
+		return
+	}
 	body := originCodec.Marshal(&o)
 	mark := binary.BigEndian.AppendUint16([]byte(markMagic), uint16(len(body)))
 	mark = append(mark, body...)

@@ -36,14 +36,14 @@ func (w *testCluster) saved(name string) io.Reader {
 	return &b
 }
 
-// restore replaces a keyspace, and returns the notes.
+// restore replaces a keyspace with its users, and returns the notes.
 func (w *testCluster) restore(name string, saved io.Reader, recovers bool) string {
 	w.t.Helper()
 	made, err := w.running().Host.Admin().RestoreKeyspace(
 		w.t.Context(),
 		name,
 		saved,
-		flotilla.RestoreOptions{State: true, Replace: true, Recover: recovers},
+		flotilla.RestoreOptions{State: true, Replace: true, Recover: recovers, SavedUsers: true},
 	)
 	w.ok(made, err)
 	return strings.Join(made.Notes, "\n")

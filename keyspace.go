@@ -49,8 +49,8 @@ func (a *Admin) Keyspaces(ctx context.Context) ([]catalog.Keyspace, error) {
 // clients dial a host of the cluster that begins with it.
 //
 // The call first revokes all certificates that have been issued for the name so far. It fails with
-// ErrKeyspaceExists if a keyspace has the name. It is safe to repeat, and succeeds for a name that
-// is not reserved.
+// ErrKeyspaceExists if a keyspace has the name. It is safe to repeat. For a name of which the
+// cluster has no trace, it succeeds and revokes nothing.
 func (a *Admin) ReuseKeyspaceName(ctx context.Context, name string, o ReuseOptions) error {
 	return a.impl().ReuseKeyspaceName(ctx, name, o)
 }

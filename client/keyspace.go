@@ -102,7 +102,7 @@ func (c *Client) DeleteKeyspaceWith(ctx context.Context, name string, how Deleti
 }
 
 // SetKeyspaceQuota limits the size of a keyspace. If there is none of that name, the error is
-// ErrNotFound.
+// ErrNotFound. Lowering the quota below the keyspace's present size is refused as unsafe.
 func (c *Client) SetKeyspaceQuota(ctx context.Context, name string, bytes int64) error {
 	_, err := c.changeKeyspace(ctx, protocol.Keyspace{
 		Op:    protocol.KeyspaceQuota,

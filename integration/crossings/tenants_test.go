@@ -25,6 +25,7 @@ import (
 	"flotilla/internal/format/level"
 	"flotilla/internal/format/linkwire"
 	"flotilla/internal/format/property"
+	"flotilla/internal/inside"
 	"flotilla/internal/operator/keyspacerestore"
 	"flotilla/internal/testutil/etcdcaller"
 	"flotilla/server/backup"
@@ -132,7 +133,8 @@ func (w *crossing) apply(k *tenant) {
 
 // createInProcess creates a keyspace as a program does that embeds a node.
 func (w *crossing) createInProcess(k *tenant) {
-	admin := w.cluster.Node(w.anyNode()).Host.Admin()
+	host := w.cluster.Node(w.anyNode()).Host
+	admin := host.Admin()
 	var group flotilla.GroupID
 	create := func() (err error) {
 		group, err = admin.CreateKeyspace(w.ctx(), k.name)
@@ -141,8 +143,9 @@ func (w *crossing) createInProcess(k *tenant) {
 	if w.isRefused(k, byLibrary, w.rulingOnNew(k), create) {
 		o := flotilla.ReuseOptions{KeepCertificates: oneOf(w, false, false, true)}
 		w.note("(reuse with %+v)", o)
-		w.must(admin.ReuseKeyspaceName(w.ctx(), k.name, o))
-		w.noteReuse(k, o.KeepCertificates)
+		reused, err := inside.Admin(host).Reuse(w.ctx(), k.name, o)
+		w.must(err)
+		w.noteReuse(k, o.KeepCertificates || reused.IsUnknown)
 		w.must(create())
 	}
 	w.born(k, group, &content{})

@@ -228,7 +228,7 @@ func writeApplied(_ context.Context, _ flotilla.GroupID, m *mvcc.Machine, w io.W
 // serveExport makes an export that includes all writes acknowledged before the call. That needs
 // a quorum.
 func (n *Node) serveExport(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (exportHandle, error) {
-	return n.makeExport(ctx, id, n.caughtUp, writeApplied)
+	return n.makeExport(ctx, id, n.caughtUpWithTrueTTLs, n.writeWithTrueTTLs)
 }
 
 // serveStaleExport makes an export without a quorum. It takes this node's replica, however far

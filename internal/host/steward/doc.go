@@ -45,6 +45,7 @@
 //	reservation.go         who may have a name that is free
 //	byname.go              changing a keyspace while a restore may move its name
 //	access.go, revoke.go   trust and revocations
+//	correction.go          correcting a revocation that lies in the future
 //	binding.go             keeping clients with their keyspace when trust changes
 //	settings.go            reading and changing settings; dryrun.go: the checks of a change alone
 //	upgrade.go             raising the upgrade level

@@ -142,8 +142,9 @@ func (a *applier) repeatRevocations(ctx context.Context) error {
 	}
 
 	var revokedAt uint64
+	ofName, _ := certauth.Revocations(present).Find(catalog.RevokedKeyspace, a.name)
 	for _, r := range slices.Concat(present, a.policy.Revoked) {
-		if r.Kind == catalog.RevokedKeyspace && r.Name == a.name {
+		if r.Kind == catalog.RevokedKeyspace && r.Name == a.name && !ofName.Corrects(r) {
 			revokedAt = max(revokedAt, r.At)
 		}
 	}

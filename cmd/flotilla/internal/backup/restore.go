@@ -581,7 +581,8 @@ func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 	if e, ok := errors.AsType[*keyspacerestore.OtherTenantError](err); ok {
 		hint := "nothing was changed; restore it under another name with --as NEW, "
 		if e.IsFree {
-			hint += "run 'flotilla keyspace reuse " + e.Name + "' first, which revokes those clients' certificates, "
+			hint += "first run 'flotilla keyspace reuse " + e.Name + " --keep-certificates' (keeps its clients) " +
+				"or 'flotilla keyspace reuse " + e.Name + "' (revokes their certificates), "
 		}
 		err = exit.New(exit.Refused, err, hint+"or add --other-tenant if those clients are to have the keys and the saved users")
 	}

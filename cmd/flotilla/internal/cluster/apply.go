@@ -137,7 +137,8 @@ func apply(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 		} else if exit.HasCause[*declared.HadDataError](err) {
 			return exit.Named(exit.Precondition, "had_data", err,
 				"nothing was changed; restore what is named or take it out of the file, "+
-					"or start it without data: run 'flotilla keyspace reuse' if it was deleted, and add --allow-empty")
+					"or start it without data: add --allow-empty, and if it was deleted, first run 'flotilla keyspace reuse', "+
+					"which revokes its certificates, or with --keep-certificates keeps its clients")
 		} else if exit.HasCause[*declared.ReservedError](err) {
 			return exit.New(exit.Refused, err, "nothing was changed")
 		} else if err != nil {

@@ -200,6 +200,9 @@ func (o *keyspaceOutcomes) add(r result, err error) {
 	}
 	o.accessRemoved = o.accessRemoved || r.takesAccessAway()
 	text := "keyspace " + r.Name + " is " + o.state
+	if r.Reusable && r.Revoked {
+		text += "; its certificates are revoked, so issue new ones"
+	}
 	if r.KeptAs != "" {
 		text += "; it does not expire, and stays as " + r.KeptAs + " until you delete it"
 	}

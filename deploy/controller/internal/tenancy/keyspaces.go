@@ -383,8 +383,8 @@ func refuseMissing(keyspace string) error {
 		reasonKeyspaceMissing,
 		"keyspace %s was in use and no longer exists: the operator can bring it back with "+
 			"`flotilla keyspace restore %[1]s --yes` (in a new cluster with --from), or start it without data with "+
-			"`flotilla keyspace reuse %[1]s` and `flotilla keyspace create %[1]s`",
-		keyspace,
+			"%[2]s, and then `flotilla keyspace create %[1]s`",
+		keyspace, certauth.ReuseAdvice(keyspace),
 	)
 }
 

@@ -81,7 +81,7 @@ const (
 
 	kindReuseName = 64
 
-	kindCorrectRevocation = 66
+	kindCorrectRevocation = 65
 )
 
 // readers maps each kind to the function that decodes it. The function's second argument is the

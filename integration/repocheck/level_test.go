@@ -44,6 +44,9 @@ var formatOf = map[string]string{
 	// A leader writes this version only for tagged requests, which a node sends from level 6 on.
 	"raft/multiraft.taggedPackVersion": "",
 
+	// Older releases ignore this mark, so it is written at every level.
+	"mvcc/etcdfile.markMagic": "",
+
 	"internal/host/steward.joinVersion":         "",
 	"snapshotstream/courier.version":            "",
 	"snapshotstream/courier.sessionVersion":     "",

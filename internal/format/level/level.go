@@ -9,8 +9,8 @@
 //     operation of a keyspace and stored format. Anything that is missing from the table is treated
 //     as needing Top, and fails a test.
 //  2. Nothing above the cluster's level is proposed or written. So a node can be downgraded to any
-//     program that knows that level. The exception is a few small files of level 3, which are
-//     written at any level because older programs ignore them.
+//     program that knows that level. The exceptions are a few small files and the mark of an
+//     export, which are written at any level because older programs ignore them.
 //  3. A cluster's level never falls. It rises only when every node knows the new level, and from
 //     then on older programs are refused.
 //  4. A cluster below Floor rises to it by itself, and this program serves no client until then. So

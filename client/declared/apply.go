@@ -51,7 +51,8 @@ const (
 	creating
 	// choosingHomes says where the clients of CAs go if they name no keyspace, one CA at a time.
 	choosingHomes
-	// bindingCAs adds the trusted CAs that get their home from the order of the file, one at a time.
+	// bindingCAs adds the trusted CAs that get their home from the order of the file, one at a
+	// time.
 	bindingCAs
 	// admitting changes the other trusted CAs. Then it opens keyspaces, and resumes suspended ones.
 	admitting

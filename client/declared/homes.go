@@ -17,8 +17,8 @@ import (
 // caUse says how the keyspaces of a file use one CA.
 type caUse struct {
 	// first is the keyspace that is to trust the CA first. If an entry declares where the CA's
-	// clients go, it is the keyspace of that entry, and isDeclared is set. noHome says that they are
-	// to be refused.
+	// clients go, it is the keyspace of that entry, and isDeclared is set. noHome says that they
+	// are to be refused.
 	first              string
 	isDeclared, noHome bool
 	// mustBeChosen says that new trust relies on that declaration. It is then sent to the cluster

@@ -45,8 +45,8 @@ func TestAFileMustSayWhereTheClientsOfASharedCAGo(t *testing.T) {
 		c.wantRefusal(fileOf(prod, staging), shared)
 		c.wantRefusal(fileOf(staging), shared)
 
-		// prod is the home already. The declaration must be stored all the same, and before the trust
-		// that relies on it.
+		// prod is the home already. The declaration must be stored all the same, and before the
+		// trust that relies on it.
 		c.wantNoChange(fileOf(trusting("prod", ca, "home")))
 		c.apply(fileOf(trusting("staging", issuing, ""), trusting("prod", ca, "home")))
 		c.apply(fileOf(trusting("third", ca, "")))

@@ -64,8 +64,8 @@ type Plan struct {
 // Change is one difference. Keyspace is empty for a setting of the cluster.
 type Change struct {
 	Keyspace string `json:"keyspace,omitempty"`
-	// Field names what changes: "quota", "trust", "home", "no-home", "open", "suspended", "standby" or the
-	// name of a setting. It is "keyspace" if the keyspace is created.
+	// Field names what changes: "quota", "trust", "home", "no-home", "open", "suspended", "standby"
+	// or the name of a setting. It is "keyspace" if the keyspace is created.
 	Field string `json:"field"`
 	// From is the old value, and is empty for an addition. To is the new value, and is empty for a
 	// removal.

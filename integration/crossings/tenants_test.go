@@ -285,7 +285,10 @@ func (w *crossing) restoreFile(k *tenant) {
 	}
 
 	w.note("of %s to", from.name)
-	options := client.RestoreOptions{State: !exported, Replace: true}
+	options := client.RestoreOptions{State: !exported, Replace: true, SavedUsers: true}
+	if exported {
+		options.Provenance = &catalog.Provenance{OtherTenant: true}
+	}
 	restore := func(ctx context.Context, c *client.Client) (client.Imported, error) {
 		return c.RestoreKeyspace(ctx, k.name, bytes.NewReader(file.Bytes()), options)
 	}
@@ -399,7 +402,7 @@ func (w *crossing) readMoment(source backup.Source, name string, moment backup.M
 	stored, err := readStored(func(to io.Writer) error { return errOf(s.WriteTo(io.MultiWriter(to, &file))) })
 	saved := savedMoment{r, s, stored, keyspacerestore.Request{
 		Name:          name,
-		Options:       client.RestoreOptions{State: true, Replace: true},
+		Options:       client.RestoreOptions{State: true, Replace: true, SavedUsers: true},
 		Source:        keyspacerestore.FromBackup(r, name, s, source.URL == w.bucket),
 		Timeout:       crossingPatience,
 		Data:          func() io.Reader { return bytes.NewReader(file.Bytes()) },

@@ -127,6 +127,8 @@
 //	statepipe.go      the stages through which a state passes
 //	renumber.go       the revisions of a restored keyspace, and shortening those that are too long
 //	replace.go        importing a successor, and giving it the name
+//	restoretenant.go  whose data may replace a live keyspace
+//	restoreusers.go   keeping the users and roles of that keyspace
 //	inherit.go        keeping what is set on the old keyspace while the restore runs
 //	seal.go           stopping a keyspace before its name moves, and undoing that
 //	retire.go         the requests to a keyspace that was replaced

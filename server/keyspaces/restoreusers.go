@@ -111,7 +111,8 @@ func (lc *Lifecycle) readSurvivingUsers(ctx context.Context, plan *restorePlan) 
 	case failure == nil && (plan.live == nil || hasNoUsers):
 		return &liveUsers{isUnknown: true}, nil
 	case flotilla.CodeOf(failure) == wire.CodeUnreachable && hasNoUsers:
-		// A node of version 0.10 lacks the service, but its head shows that there is nothing to read.
+		// A node of version 0.10 lacks the service, but its head shows that there is nothing to
+		// read.
 		return &liveUsers{}, nil
 	}
 	return nil, usersUnreadable(plan.name, cmp.Or(failure, errors.New("its replicas have stopped answering")))

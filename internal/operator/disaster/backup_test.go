@@ -201,7 +201,8 @@ func TestRecoveryTakesWhatOnlyTheBackupHas(t *testing.T) {
 		var file bytes.Buffer
 		_, err = c.admin.ExportKeyspace(ctx, "newcomer", &file)
 		must(err)
-		_, err = c.admin.RestoreKeyspace(ctx, "mail", &file, client.RestoreOptions{Replace: true})
+		ofOtherTenant := client.RestoreOptions{Replace: true, Provenance: &catalog.Provenance{OtherTenant: true}}
+		_, err = c.admin.RestoreKeyspace(ctx, "mail", &file, ofOtherTenant)
 		must(err)
 		c.put(2, "mail", "restored")
 		c.wait(11)

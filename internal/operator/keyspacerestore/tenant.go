@@ -135,7 +135,8 @@ func (a *applier) send(ctx context.Context, data io.Reader, o client.RestoreOpti
 	switch {
 	case (o.LiveUsers || o.SavedUsers) && a.level < level.Version11:
 		if o.LiveUsers {
-			if data, err = a.checkNoUsers(ctx, data); err != nil {
+			data, err = a.checkNoUsers(ctx, data)
+			if err != nil {
 				return imported, err
 			}
 		}

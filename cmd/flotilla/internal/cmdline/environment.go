@@ -25,7 +25,7 @@ var dangerous = []string{
 	"partial", "stale", "finalize",
 	"earlier", "data-only", "gone", "renumber", "move-clients", "source-lost", "ignore-writers", "compact",
 	"without-backup", "lost-disk", "all", "no-home",
-	"resume-backup", "not-a-drill", "other-tenant", "keep-certificates",
+	"resume-backup", "not-a-drill", "other-tenant", "keep-certificates", "saved-users",
 }
 
 // Inherited reports whether the setting x comes from the environment, or from a configuration file

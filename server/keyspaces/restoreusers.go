@@ -219,6 +219,9 @@ func (plan *restorePlan) usersNotes(saved state.Auth) []string {
 		return nil
 	case live.isUnknown:
 		return []string{"no replica of the replaced keyspace has said whether it had users; the restored one has none, and Auth is off"}
+	case !plan.hadQuorum:
+		return []string{"users, roles and Auth are those of a surviving replica, which may have missed changes: " +
+			"repeat your latest changes of passwords, roles and Auth"}
 	case live.auth.Revision != saved.Revision || live.auth.Enabled != saved.Enabled:
 		return []string{"users, roles and Auth have changed since the saved state, and stay as they are now; --saved-users takes the saved ones"}
 	}

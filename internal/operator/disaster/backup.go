@@ -127,12 +127,16 @@ func (b *Bucket) reader(ctx context.Context, life string) (r *backup.Reader, err
 	return r, err
 }
 
-// remedy says what the operator can do about an error in reading the backup.
-func remedy(err error) string {
-	const orGoOn = ", or continue with --without-backup, which leaves the backup as it is"
+// Remedy says what the operator can do about an error in reading the backup.
+func Remedy(err error) string {
+	const orGoOn = ", or continue with --without-backup, which uses only the survivors' data and access rules"
+	unread, isCatalog := errors.AsType[*unreadRestrictionsError](err)
 	switch {
+	case isCatalog && isDamage(unread.cause):
+		return "repair the catalog and repeat the command; to recover all data without that catalog's restrictions, " +
+			"add --accept-loss, and then make your latest restrictions again by hand"
 	case errors.Is(err, backup.ErrKey):
-		return "repeat the command with --identity FILE" + orGoOn
+		return "repeat the command with the backup's private key, as --identity FILE" + orGoOn
 	case errors.Is(err, catalog.ErrNewerFormat):
 		return "repeat the command with the newer version of flotilla that has written the backup" + orGoOn
 	case errors.Is(err, backup.ErrScratch):
@@ -148,7 +152,7 @@ func remedy(err error) string {
 // setBackupProblem records err and its remedy as the Problem of a group. The text of err is
 // truncated, so that the remedy stays visible.
 func setBackupProblem(g *ops.GroupRecovery, err error) {
-	g.Problem = fmt.Sprintf("%s, but this has failed: %.400v; %s", g.Backup.Describe(), err, remedy(err))
+	g.Problem = fmt.Sprintf("%s, but this has failed: %.400v; %s", g.Backup.Describe(), err, Remedy(err))
 }
 
 // keyspacesByLife returns the keyspaces among groups that are still to be restored, by the life

@@ -58,19 +58,3 @@ func (e *unreadRestrictionsError) Unwrap() []error { return []error{ErrBackupUnr
 func isDamage(err error) bool {
 	return backup.IsUnsound(err) && !errors.Is(err, backup.ErrKey) && !errors.Is(err, catalog.ErrNewerFormat)
 }
-
-// Remedy says what the operator can do about an error that wraps ErrBackupUnreadable.
-func Remedy(err error) string {
-	const orGoOn = "; to continue with only the survivors' data and access rules, add --without-backup"
-	unread, isCatalog := errors.AsType[*unreadRestrictionsError](err)
-	switch {
-	case isCatalog && isDamage(unread.cause):
-		return "repair the catalog and repeat the command; to recover all data without that catalog's restrictions, " +
-			"add --accept-loss, and then make your latest restrictions again by hand"
-	case errors.Is(err, backup.ErrKey):
-		return "repeat the command with the backup's private key, as --identity FILE" + orGoOn
-	case errors.Is(err, catalog.ErrNewerFormat):
-		return "repeat the command with the newer version of flotilla that has written the backup" + orGoOn
-	}
-	return "fix that and repeat the command, perhaps with --from or --credentials" + orGoOn
-}

@@ -135,9 +135,10 @@ func (a *applier) send(ctx context.Context, data io.Reader, o client.RestoreOpti
 	switch {
 	case (o.LiveUsers || o.SavedUsers) && a.level < level.Version11:
 		if o.LiveUsers {
+			refusal := err
 			data, err = a.checkNoUsers(ctx, data)
 			if err != nil {
-				return imported, err
+				return imported, fmt.Errorf("%w (%v)", err, refusal)
 			}
 		}
 		o.LiveUsers, o.SavedUsers = false, false

@@ -21,6 +21,7 @@ import (
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/status/selection"
+	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/format/state"
 	"flotilla/internal/operator/keyspacerestore"
 	"flotilla/internal/util/textutil"
@@ -581,8 +582,7 @@ func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 	if e, ok := errors.AsType[*keyspacerestore.OtherTenantError](err); ok {
 		hint := "nothing was changed; restore it under another name with --as NEW, "
 		if e.IsFree {
-			hint += "first run 'flotilla keyspace reuse " + e.Name + " --keep-certificates' (keeps its clients) " +
-				"or 'flotilla keyspace reuse " + e.Name + "' (revokes their certificates), "
+			hint += "first run " + certauth.ReuseAdvice(e.Name) + ", "
 		}
 		err = exit.New(exit.Refused, err, hint+"or add --other-tenant if those clients are to have the keys and the saved users")
 	}

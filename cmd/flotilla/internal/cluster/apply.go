@@ -222,7 +222,11 @@ func applyPlan(c connect.Connection, sh *shell.Shell, plan *declared.Plan) error
 	err = errors.Join(connect.GroupFailures(failures)...)
 	hint := "apply the file again to finish; --dry-run shows what is left"
 	if advised, ok := errors.AsType[*exit.Error](adviseOnQuotas(failures[0])); ok {
-		hint = advised.Hint
+		if len(failures) == 1 {
+			hint = advised.Hint
+		} else {
+			hint = advised.Hint + "; " + hint
+		}
 		err = exit.Named(advised.Code, advised.Name, err, hint)
 	}
 	if len(applied) == 0 {

@@ -38,9 +38,9 @@ func recoverySourceFlags() []cli.Flag {
 	return append([]cli.Flag{
 		cmdline.Toggle("accept-empty", "replace a group of kv that has no replica left by an empty one"),
 		cmdline.Toggle("accept-loss",
-			"go on although the restrictions of a damaged catalog, or a replica that a group needs, are lost"),
+			"go on without the restrictions that a damaged catalog had or the cluster rejects, or without a replica that a group needs"),
 		cmdline.Toggle("without-backup",
-			"use only the survivors' data, even if the backup has more; if it cannot be read, also their access rules"),
+			"use only the survivors' data, even if the backup has more; restrictions that cannot be taken from it are lost"),
 	}, backup.OwnSourceFlags()...)
 }
 

@@ -94,6 +94,10 @@ func (p *proxy) tryElection() {
 	p.nodes[0].cutFrom(p.nodes[1:]...)
 	p.nodes[1].cutFrom(p.nodes[2])
 	p.awaitNoLeader(residents[p.nodes[0]])
+	// A check that waited for a leader would time out, which a busy machine excuses. So ask too.
+	for _, n := range p.nodes {
+		p.w.must(p.askHTTP(n, "/livez"))
+	}
 	testbed.Sleep(p.w.Context(), longElection)
 	for _, n := range p.nodes {
 		n.heal()
@@ -112,26 +116,30 @@ func (p *proxy) awaitNoLeader(r *resident) {
 	})
 }
 
+// askHTTP returns an error unless the node's HTTP port answers a request for path with 200.
+func (p *proxy) askHTTP(n *host, path string) error {
+	secure, err := rig.ClientTLS(home+"/admin", "")
+	p.w.must(err)
+	web := &http.Client{Transport: &http.Transport{TLSClientConfig: secure}, Timeout: rig.Timeout}
+	defer web.CloseIdleConnections()
+	answer, err := web.Get("https://" + n.ip + ":7480" + path)
+	if err != nil {
+		return err
+	}
+	defer answer.Body.Close()
+	return contains(answer.Status, "200")
+}
+
 // tryRollingRestart restarts each node as the manual says: the next one stops when the cluster is
 // whole again.
 func (p *proxy) tryRollingRestart() {
 	w := p.w
-	secure, err := rig.ClientTLS(home+"/admin", "")
-	w.must(err)
-	web := &http.Client{Transport: &http.Transport{TLSClientConfig: secure}, Timeout: rig.Timeout}
 	for _, n := range p.nodes {
 		residents := p.settle()
 		n.stop()
 		testbed.Sleep(w.Context(), downtime)
 		p.startNode(n)
-		w.until("the cluster is whole with "+n.name, func() error {
-			answer, err := web.Get("https://" + n.ip + ":7480/readyz?whole")
-			if err != nil {
-				return err
-			}
-			defer answer.Body.Close()
-			return contains(answer.Status, "200")
-		})
+		w.until("the cluster is whole with "+n.name, func() error { return p.askHTTP(n, "/readyz?whole") })
 		p.dismiss(residents, p.others(n))
 	}
 }

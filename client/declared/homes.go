@@ -117,10 +117,13 @@ func (p *planner) reliesOnDeclaration(id certauth.ID) bool {
 // same CA as the keyspace trusts it so far, or zero.
 func (p *planner) chooseHome(name string, ca, now ops.TrustedCA) {
 	use := p.caUses[certauth.IDOf(parsed(ca))]
-	isDone := now.Meets(ca) && (now.Chosen || !use.mustBeChosen)
-	if isDone || use.first != name {
+	// A dump declares the home of every shared CA, also if nobody has chosen it. To apply that must
+	// not count as a choice, unless new trust needs one.
+	confirms := !now.Chosen && (now.Alone || use.mustBeChosen)
+	if (now.Meets(ca) && !confirms) || use.first != name {
 		return
 	}
+	p.addWarnings(now.Warnings)
 	change := Change{Keyspace: name, Field: "home", To: nameOf(parsed(ca))}
 	if ca.NoHome {
 		change.Field = "no-home"

@@ -36,7 +36,7 @@ func TestAFileMustSayWhereTheClientsOfASharedCAGo(t *testing.T) {
 		root := etcdtest.NewAuthority(t, "company")
 		ca, issuing := root.Certificate, root.Intermediate("issuing").Certificate
 		prod, staging := trusting("prod", ca, ""), trusting("staging", ca, "")
-		const shared = "keyspace prod already has the clients"
+		const shared = "keyspace prod has already trusted"
 		c.wantRefusal(fileOf(prod, staging), shared)
 		c.wantRefusal(fileOf(prod, trusting("staging", issuing, "")), "is in one chain with")
 		c.wantRefusal(fileOf(trusting("prod", ca, "home"), trusting("staging", ca, "no-home")), "both home and no-home")
@@ -45,10 +45,9 @@ func TestAFileMustSayWhereTheClientsOfASharedCAGo(t *testing.T) {
 		c.wantRefusal(fileOf(prod, staging), shared)
 		c.wantRefusal(fileOf(staging), shared)
 
-		// prod is the home already. The declaration must be stored all the same, and before the
-		// trust that relies on it.
-		c.wantNoChange(fileOf(trusting("prod", ca, "home")))
-		c.apply(fileOf(trusting("staging", issuing, ""), trusting("prod", ca, "home")))
+		// prod is the home already. The declaration must be stored all the same.
+		c.apply(fileOf(trusting("prod", ca, "home")))
+		c.apply(fileOf(trusting("staging", issuing, "")))
 		c.apply(fileOf(trusting("third", ca, "")))
 		if !certauth.IsHome(c.Node(1).Host.View(), "prod", ca) {
 			t.Error("prod has lost its clients")
@@ -85,6 +84,12 @@ func TestTrustThatExistsNeedsNoChoice(t *testing.T) {
 		}
 		c.wantNoChange(fileOf(trusting("prod", ca.Certificate, ""), trusting("staging", ca.Certificate, "")))
 		check(t, c.client.TrustAuthorities(t.Context(), "staging", ca.Certificate))
+		c.wantNoChange(c.dump())
+
+		// A further keyspace needs the choice, which must be stored before its trust.
+		third := trusting("third", ca.Certificate, "")
+		c.wantRefusal(fileOf(third), "has already trusted")
+		c.apply(fileOf(third, trusting("prod", ca.Certificate, "home")))
 	})
 }
 

@@ -73,7 +73,8 @@ func TestARestoreMovesNoClientOfALongChain(t *testing.T) {
 				must(t, reversed.admin.MoveClients(t.Context(), "home", ends[homeEnd].Certificate))
 				reversed.wantKeyspace(app, "", "", "home")
 				must(t, reversed.admin.MoveClients(t.Context(), "other", ends[1-homeEnd].Certificate))
-				reversed.wantKeyspace(app, "", "", "other")
+				// Of two choices, the one for the lower CA wins.
+				reversed.wantKeyspace(app, "", "", [...]string{"other", "home"}[homeEnd])
 			})
 		})
 	}

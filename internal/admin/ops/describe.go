@@ -61,6 +61,11 @@ type TrustedCA struct {
 	NoHome bool `record:",optional"`
 	// Chosen says, in a reply, that an operator has chosen where they go.
 	Chosen bool `record:",optional"`
+	// Alone and Warnings are set, in a reply, if the keyspace is declared to be the home, and is so
+	// without a choice. Alone says that the choice would concern no other keyspace, and Warnings
+	// whose clients it would move.
+	Alone    bool     `record:",optional"`
+	Warnings []string `record:",optional"`
 }
 
 // Meets reports whether the clients of ca go where declared wants them, if it says so at all.

@@ -190,6 +190,9 @@ func (r *dryRun) tryTrust(k *ops.DescribedKeyspace, g *catalog.Group, want ops.D
 		if err == nil {
 			i := slices.Index(g.Access.Authorities, catalog.Authority(ca.Raw))
 			if i >= 0 && k.Trust[i].Meets(declared) {
+				if declared.Home && !k.Trust[i].Chosen {
+					r.tryConfirmation(&k.Trust[i], g.Name, ca)
+				}
 				continue
 			}
 			err = r.admin.TryAuthority(ca)
@@ -204,6 +207,13 @@ func (r *dryRun) tryTrust(k *ops.DescribedKeyspace, g *catalog.Group, want ops.D
 		changed = append(changed, ca)
 	}
 	k.Unchosen = r.sharing.Unchosen(g.Name, changed...)
+}
+
+// tryConfirmation records in trusted what it would do to choose the keyspace as the home of ca,
+// which it is already.
+func (r *dryRun) tryConfirmation(trusted *ops.TrustedCA, keyspace string, ca *x509.Certificate) {
+	trusted.Warnings = certauth.Warnings(r.now, keyspace, ca, certauth.MoveHere)
+	trusted.Alone = len(trusted.Warnings) == 0 && certauth.IsAlone(r.now, ca)
 }
 
 // freeTrustBytes returns how many more bytes of CA certificates the catalog can hold.

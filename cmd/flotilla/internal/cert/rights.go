@@ -138,12 +138,17 @@ func restrictRights(s *cmdline.Settings, rights pki.Rights, role string) pki.Rig
 }
 
 // requireNamedRights refuses a certificate whose rights neither --role nor --keyspace names. They
-// must be given on the command line, because an environment variable may have been set for another
+// count only on the command line, because an environment variable may have been set for another
 // command. unreadable says why the certificate in --out cannot supply them, if there is one.
 func requireNamedRights(s *cmdline.Settings, unreadable error) {
 	const advice = "give --keyspace NAME for a tenant, --role all for an administrator, or another --role"
+	for _, flag := range []string{"role", "keyspace"} {
+		if s.FromEnvOrFile(flag) {
+			s.Invalid(s.Find(flag), "a new certificate takes no rights from there: unset it, and give --%s if you mean it", flag)
+		}
+	}
 	switch {
-	case s.Find("role").Origin == cmdline.FromFlag || s.Find("keyspace").Origin == cmdline.FromFlag:
+	case s.Given("role") || s.Given("keyspace"):
 	case unreadable != nil:
 		s.Refuse("%v, so its rights cannot be kept: %s", unreadable, advice)
 	case s.On("force"):

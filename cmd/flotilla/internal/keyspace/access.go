@@ -202,6 +202,11 @@ func keyspaceTrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 			if err != nil {
 				return err
 			}
+			// The node takes a keyspace that trusts the CA of a resource for one of its shards.
+			if choice == certauth.KeepHome && certauth.MadeByController(ca) && len(plan.Warnings) > 0 {
+				return exit.New(exit.Refused, fmt.Errorf("%.60q is the CA of a Keyspace resource", ca.Subject),
+					"nothing was changed; give that resource a shard, or add --no-home or --move-clients")
+			}
 			warnings = append(warnings, plan.Warnings...)
 		}
 

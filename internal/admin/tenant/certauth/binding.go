@@ -108,18 +108,6 @@ func (b Binding) Merge(other Binding) Binding {
 	return b
 }
 
-// IsChosen reports whether an operator has chosen the home of a CA, or that it has none.
-func IsChosen(v *catalog.View, id ID) bool {
-	b, found := Find(v, id)
-	return found && b.rank < inheritedRank
-}
-
-// HasNoHome reports whether an operator has chosen that the clients of a CA must name a keyspace.
-func HasNoHome(v *catalog.View, id ID) bool {
-	b, _ := Find(v, id)
-	return IsChosen(v, id) && !b.HasHome()
-}
-
 // HasHome reports whether the binding names a keyspace. That keyspace need not exist, or trust
 // the CA.
 func (b Binding) HasHome() bool { return b.home != "" }

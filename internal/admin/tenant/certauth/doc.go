@@ -21,6 +21,7 @@
 //	stored.go         how bindings and the names of deleted keyspaces are kept in the catalog
 //	plan.go           the changes that go with a change of trust, and the warnings before it
 //	sharing.go        which trust needs an operator to choose where a CA's clients go
+//	choice.go         how that choice is stored, and whose clients it moves
 //	longchain.go      what a restore does about two CAs that may share a chain through a third
 //	inuse.go          the record of a keyspace that is deleted while a Keyspace resource uses it
 //	lifted_level9.go  the record of a name that may be used again, below upgrade level 10

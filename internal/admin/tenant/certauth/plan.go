@@ -25,7 +25,8 @@ import (
 // only grows:
 //
 //	0                    the CA has no binding
-//	inheritedRank - 90   an operator chose the binding at topology version 90, so later choices win
+//	inheritedRank - 90   an operator chose the binding at topology version 90, so later choices win;
+//	                     choice.go has the exception
 //	inheritedRank        the binding is inherited
 //	inheritedRank + 90   the binding was created at topology version 90, so older bindings win
 //
@@ -73,6 +74,12 @@ func effectiveBinding(v *catalog.View, ca *x509.Certificate) (b Binding, trustin
 func IsBound(v *catalog.View, ca *x509.Certificate) bool {
 	b, _ := effectiveBinding(v, ca)
 	return b.rank != noRank
+}
+
+// IsAlone reports whether at most one keyspace trusts a CA.
+func IsAlone(v *catalog.View, ca *x509.Certificate) bool {
+	_, trusting := effectiveBinding(v, ca)
+	return len(trusting) <= 1
 }
 
 // IsHome reports whether a keyspace that trusts a CA is certain to be its home, whichever other
@@ -232,39 +239,6 @@ func storeInherited(v *catalog.View, ca *x509.Certificate) []catalog.Change {
 	return nil
 }
 
-// Choice is what an operator who has a keyspace trust a CA says about the CA's home.
-type Choice uint8
-
-// These are the choices.
-const (
-	// KeepHome says nothing. The keyspace becomes the home only of a CA that has no binding.
-	KeepHome Choice = iota
-	// MoveHere makes the keyspace the home.
-	MoveHere
-	// NoHome refuses the CA's clients unless they name a keyspace.
-	NoHome
-)
-
-// ChoiceOf returns the choice that two flags stand for. If both are set, it is the safer one.
-func ChoiceOf(move, noHome bool) Choice {
-	switch {
-	case noHome:
-		return NoHome
-	case move:
-		return MoveHere
-	}
-	return KeepHome
-}
-
-// Choose returns the changes that make a keyspace the home of a CA, or that leave the CA without a
-// home if keyspace is empty. The new binding outranks those of the CA's parents and intermediates.
-func Choose(v *catalog.View, keyspace string, ca *x509.Certificate) []catalog.Change {
-	b, _ := Find(v, IDOf(ca))
-	b.home = fitToNote(keyspace)
-	b.rank = inheritedRank - v.Topology.Version
-	return append(store(v, caPrefix+string(IDOf(ca)), b), unmark(v, keyspace, ca)...)
-}
-
 // BeforeUnrevoke returns the changes to make before the revocation r is removed. If r revokes the
 // certificates of a deleted keyspace, it may be the only trace of that keyspace's name. The changes
 // then record the name, unless it has a record already.
@@ -369,7 +343,10 @@ func Warnings(v *catalog.View, keyspace string, ca *x509.Certificate, choice Cho
 		if b.HasHome() {
 			warn("%s that name no keyspace were bound to %s, and are then refused", clients, b.home)
 		}
-		return all
+		return append(all, displacements(v, "", ca)...)
+	}
+	if choice == MoveHere {
+		all = append(all, displacements(v, keyspace, ca)...)
 	}
 
 	// If no clients are bound to another keyspace, there is nothing more to warn of.

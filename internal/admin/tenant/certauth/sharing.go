@@ -51,15 +51,15 @@ type Unchosen struct {
 
 // Conflict says why the CA cannot be trusted beside r.
 func (u Unchosen) Conflict(r Rival) string {
-	const unchosen = "and nobody has chosen where those go if they name no keyspace"
+	const unchosen = "and nobody has chosen where its clients go if they name no keyspace"
 	switch {
 	case r.CA == u.CA:
-		return fmt.Sprintf("keyspace %s already has the clients of %s, %s", r.Keyspace, u.Subject, unchosen)
+		return fmt.Sprintf("keyspace %s has already trusted %s, %s", r.Keyspace, u.Subject, unchosen)
 	case r.Unproven:
 		return fmt.Sprintf("%s may be in one chain with %s of keyspace %s, since an intermediate is trusted without "+
-			"its issuer. They would then share clients, %s", u.Subject, r.Subject, r.Keyspace, unchosen)
+			"its issuer, %s", u.Subject, r.Subject, r.Keyspace, unchosen)
 	}
-	return fmt.Sprintf("%s is in one chain with %s of keyspace %s, so they share clients, %s",
+	return fmt.Sprintf("%s is in one chain with %s of keyspace %s, %s",
 		u.Subject, r.Subject, r.Keyspace, unchosen)
 }
 
@@ -69,7 +69,7 @@ func Refusal(keyspace string, all []Unchosen) string {
 	for _, u := range all {
 		if len(u.Rivals) > 0 {
 			return fmt.Sprintf("%s. Choose once: add --no-home to refuse such clients, add --move-clients to send them "+
-				"to %s, or keep them in %s by first running `flotilla keyspace trust %[3]s ITS-CA-FILE --move-clients`",
+				"to %s, or send them to %s by first running `flotilla keyspace trust %[3]s ITS-CA-FILE --move-clients`",
 				u.Conflict(u.Rivals[0]), keyspace, u.Rivals[0].Keyspace)
 		}
 	}
@@ -210,16 +210,18 @@ func HasLostRace(v *catalog.View, keyspace string, unchosen []Unchosen, cas []*x
 // RivalOf reports whether some client that t accepts may be accepted under other too. known has the
 // CAs through which a chain can be followed upwards.
 func (t Trust) RivalOf(other Trust, known map[ID]bool) (_ Rival, shares bool) {
-	// If the issuer of lower is known, it is compared with upper in its own right.
-	mayHideChain := func(upper, lower Trust) bool {
-		return !isRoot(lower.ca) && !known[lower.issuer] && mayBeFarAbove(upper.ca, lower.ca)
-	}
 	isProven := bytes.Equal(t.ca.RawSubjectPublicKeyInfo, other.ca.RawSubjectPublicKeyInfo) ||
 		t.hasSigned(other) || other.hasSigned(t)
-	if !isProven && !mayHideChain(t, other) && !mayHideChain(other, t) {
+	if !isProven && !t.mayBeAbove(other, known) && !other.mayBeAbove(t, known) {
 		return Rival{}, false
 	}
 	return Rival{Keyspace: other.Keyspace, CA: other.CA, Subject: subjectOf(other.ca), Unproven: !isProven}, true
+}
+
+// mayBeAbove reports whether t may be in the chain of lower, with an unknown CA in between. If the
+// issuer of lower is known, it is compared with t in its own right.
+func (t Trust) mayBeAbove(lower Trust, known map[ID]bool) bool {
+	return !isRoot(lower.ca) && !known[lower.issuer] && mayBeFarAbove(t.ca, lower.ca)
 }
 
 func (t Trust) hasSigned(lower Trust) bool {

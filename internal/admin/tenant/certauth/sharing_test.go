@@ -82,7 +82,7 @@ func TestASecondKeyspaceForTheSameClientsNeedsAChoice(t *testing.T) {
 	withoutKeyID := named("old", &testCA{&anonymous, root.key})
 
 	type cas = []*testCA
-	const same, chain, unproven = "already has the clients", "is in one chain", "may be in one chain"
+	const same, chain, unproven = "has already trusted", "is in one chain", "may be in one chain"
 	for name, c := range map[string]struct {
 		prod, staging cas
 		want          string
@@ -119,6 +119,33 @@ func TestASecondKeyspaceForTheSameClientsNeedsAChoice(t *testing.T) {
 				if got := v.refusal("staging", c.staging...); got != "" {
 					t.Errorf("%s, after a choice: %s", name, got)
 				}
+			}
+		}
+	}
+}
+
+func TestAChoiceForAnIntermediateWinsInEitherOrder(t *testing.T) {
+	root := issueCA(t, pkix.Name{CommonName: "root"}, nil)
+	policy := issueCA(t, pkix.Name{CommonName: "policy"}, root)
+	for _, lower := range []*testCA{policy, issueCA(t, pkix.Name{CommonName: "issuing"}, policy)} {
+		cas := map[string]*testCA{"prod": root, "team": lower}
+		for _, order := range [][]string{{"prod", "team"}, {"team", "prod"}, {"team", "prod", "prod"}} {
+			v := newBindings()
+			v.create("team", lower)
+			v.create("prod", root)
+			warnings := Warnings(&v.View, "prod", root.Certificate, MoveHere)
+			if !strings.Contains(fmt.Sprint(warnings), "were bound to team, and then read and write prod") {
+				t.Errorf("before a choice for %s, the warnings are %q", lower.Subject, warnings)
+			}
+
+			for _, name := range order {
+				v.Topology.Version++
+				v.apply(Choose(&v.View, name, cas[name].Certificate))
+			}
+			ofRoot, _ := Find(&v.View, IDOf(root.Certificate))
+			ofLower, _ := Find(&v.View, IDOf(lower.Certificate))
+			if b := ofRoot.Merge(ofLower); !b.LeadsTo("team") || !ofRoot.isChosen() {
+				t.Errorf("after %v, the clients of %s go to %q, and the root has %+v", order, lower.Subject, b.home, ofRoot)
 			}
 		}
 	}

@@ -39,6 +39,8 @@ type Rival struct {
 	Subject  string
 	// Unproven says that the chain is only possible: it would pass a CA that no keyspace trusts.
 	Unproven bool
+	// Distrusts says that the keyspace does not trust the CA, and is only its home.
+	Distrusts bool
 }
 
 // Unchosen is a CA that a keyspace is about to trust, and whose home no operator has chosen. If it
@@ -53,6 +55,8 @@ type Unchosen struct {
 func (u Unchosen) Conflict(r Rival) string {
 	const unchosen = "and nobody has chosen where its clients go if they name no keyspace"
 	switch {
+	case r.Distrusts:
+		return fmt.Sprintf("%s is still bound to keyspace %s, %s", u.Subject, r.Keyspace, unchosen)
 	case r.CA == u.CA:
 		return fmt.Sprintf("keyspace %s has already trusted %s, %s", r.Keyspace, u.Subject, unchosen)
 	case r.Unproven:
@@ -67,11 +71,17 @@ func (u Unchosen) Conflict(r Rival) string {
 // that has a rival, or "" if none has.
 func Refusal(keyspace string, all []Unchosen) string {
 	for _, u := range all {
-		if len(u.Rivals) > 0 {
-			return fmt.Sprintf("%s. Choose once: add --no-home to refuse such clients, add --move-clients to send them "+
-				"to %s, or send them to %s by first running `flotilla keyspace trust %[3]s ITS-CA-FILE --move-clients`",
-				u.Conflict(u.Rivals[0]), keyspace, u.Rivals[0].Keyspace)
+		if len(u.Rivals) == 0 {
+			continue
 		}
+		r := u.Rivals[0]
+		text := fmt.Sprintf("%s. Choose once: add --no-home to refuse such clients, or --move-clients to send them to %s",
+			u.Conflict(r), keyspace)
+		if !r.Distrusts {
+			text += fmt.Sprintf(". To send them to %s, first run `flotilla keyspace trust %[1]s ITS-CA-FILE --move-clients`",
+				r.Keyspace)
+		}
+		return text
 	}
 	return ""
 }
@@ -192,7 +202,9 @@ func liveHome(v *catalog.View, keyspace string, ca *x509.Certificate) []Rival {
 	}
 	for g := range v.Live() {
 		if b.LeadsTo(g.Name) {
-			return []Rival{{Keyspace: g.Name, CA: IDOf(ca), Subject: subjectOf(ca)}}
+			_, trusting := effectiveBinding(v, ca)
+			distrusts := !slices.Contains(trusting, g.Name)
+			return []Rival{{Keyspace: g.Name, CA: IDOf(ca), Subject: subjectOf(ca), Distrusts: distrusts}}
 		}
 	}
 	return nil

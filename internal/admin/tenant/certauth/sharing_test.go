@@ -155,8 +155,9 @@ func TestOnlyAHomeThatExistsIsARival(t *testing.T) {
 	ca, v := issueCA(t, pkix.Name{CommonName: "company"}, nil), newBindings()
 	v.create("prod", ca)
 	v.Groups[1].Access.Authorities = nil
-	if v.refusal("staging", ca) == "" {
-		t.Error("staging may trust the CA, although the trust of its home may be under way")
+	// The trust of the home may be under way. But it may also be withdrawn, so none is advised.
+	if got := v.refusal("staging", ca); !strings.Contains(got, "still bound") || strings.Contains(got, "trust prod") {
+		t.Errorf("beside a home that does not trust the CA: %q", got)
 	}
 	v.Groups = v.Groups[:1]
 	if got := v.refusal("staging", ca); got != "" {

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
@@ -73,6 +74,24 @@ func wantRefusal(t *testing.T, err error, code flotilla.Code, text string) {
 	if flotilla.CodeOf(err) != code || !strings.Contains(err.Error(), text) {
 		t.Fatalf("got %v, want the code %v and %q", err, code, text)
 	}
+}
+
+func TestAnExportBringsADeletedTenantsUsersBackOnlyIfAsked(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
+		admin := admintest.Of(c.Node(1).Host)
+		c.Create("a")
+		user := &pb.AuthUserAddRequest{Name: "app", Options: &authpb.UserAddOptions{NoPassword: true}}
+		mustValue(pb.NewAuthClient(c.Dial(1, "a")).UserAdd(ctx, user))
+		export := exportOf(t, admin, "a")
+		wantError(t, admin.DeleteKeyspace(ctx, "a"), nil)
+
+		_, err := admin.Lifecycle.Restore(ctx, "a", bytes.NewReader(export), ofOwnTenant)
+		wantRefusal(t, err, flotilla.CodeUnsafe, "--saved-users")
+		asked := flotilla.RestoreOptions{Replace: true, SavedUsers: true}
+		mustValue(admin.Lifecycle.Restore(ctx, "a", bytes.NewReader(export), asked))
+		wantError(t, equal(usersOf(t, c.Node(1), "a"), "app:"), nil)
+	})
 }
 
 func TestOnlyItsOwnExportReplacesALiveKeyspace(t *testing.T) {

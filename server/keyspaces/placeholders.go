@@ -108,7 +108,7 @@ func (n *Node) confirmTTLs(ctx context.Context, id flotilla.GroupID, leases []in
 func refusePlaceholder(name string, lease int64, cause error) error {
 	because := ""
 	if cause != nil {
-		because = fmt.Sprintf(" (%.120v)", cause)
+		because = fmt.Sprintf(" (%.300v)", cause)
 	}
 	return &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf(
 		"the source has not told the TTL of lease %x%s, so a copy could end that lease early: "+

@@ -10,7 +10,9 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/catalog"
 	"flotilla/internal/admin/carry"
+	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/format/state"
 	"flotilla/mvcc"
@@ -39,8 +41,10 @@ type liveUsers struct {
 	auth state.Auth
 	// entries is a state that has nothing but the users and roles. It may be nil if there are none.
 	entries []byte
-	// isUnknown says that no replica has answered. The other fields are zero then.
+	// isUnknown says that no replica has answered. The fields above are zero then.
 	isUnknown bool
+	// isDeleted says that this is because the keyspace has lost its name.
+	isDeleted bool
 }
 
 // usersRequest asks a replica for its users. WithTail includes the entries of its log that it has
@@ -86,6 +90,17 @@ func (lc *Lifecycle) planUsers(ctx context.Context, plan *restorePlan) (*liveUse
 		failure = cmp.Or(failure, err)
 	}
 	return nil, usersUnreadable(plan.name, cmp.Or(failure, errors.New("its replicas are behind")))
+}
+
+// usersOfDeleted is planUsers for a name that no keyspace has. An export that gives a tenant its
+// reserved name back may be older than that tenant's last users, which are unknown. For a state,
+// the caller decides, because it knows whether that is the last one.
+func (lc *Lifecycle) usersOfDeleted(plan *restorePlan) *liveUsers {
+	isReserved := certauth.ReservationOf(lc.host.View(), plan.name).State == catalog.NameReserved
+	if !takesTenantFromFile(plan.RestoreOptions) || !isReserved || takesSavedUsers(plan.RestoreOptions) {
+		return nil
+	}
+	return &liveUsers{isUnknown: true, isDeleted: true}
 }
 
 // readSurvivingUsers returns the users of a keyspace without a quorum, as the replica with the
@@ -198,6 +213,11 @@ func (u *liveUsers) replaceIn(w io.Writer, r io.Reader, name string) error {
 	rest := state.Visitor{Lease: out.Lease, Record: out.Record}
 	if u.isUnknown {
 		rest.User = func(state.User) error {
+			if u.isDeleted {
+				return needsSavedUsers(
+					"the saved state has users, and nothing tells which of them were still valid when "+name+" lost its name",
+					"check the users in a copy that you restore with --as NEW")
+			}
 			return needsSavedUsers(
 				"the saved state has users, and no replica of keyspace "+name+" says which of them are still valid",
 				"start a node that has a replica")
@@ -215,7 +235,7 @@ func (plan *restorePlan) usersNotes(saved state.Auth) []string {
 	switch live := plan.users; {
 	case live == nil && plan.live != nil && plan.live.Auth != state.Auth{}:
 		return []string{"users, roles and Auth are now as saved, and no longer as in the keyspace that was replaced"}
-	case live == nil:
+	case live == nil, live.isDeleted:
 		return nil
 	case live.isUnknown:
 		return []string{"no replica of the replaced keyspace has said whether it had users; the restored one has none, and Auth is off"}

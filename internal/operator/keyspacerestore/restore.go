@@ -11,7 +11,7 @@
 //     reserved for one.
 //   - A keyspace that is brought back under a free name gets its saved policy. Revocations are
 //     applied before the data arrives, and the rest comes together with the name. Access is
-//     widened only if the caller confirms.
+//     widened only if the caller confirms, and its users must be its last ones.
 //   - The restore acts on the keyspace, or the free name, for which it was confirmed.
 //   - Any part of the policy that is not restored is recorded in the catalog, so that status
 //     reports it. Package property says which parts each kind of restore carries over.
@@ -58,6 +58,9 @@ type Request struct {
 	// which to raise the revision (the bump). Its function for either is nil if the source does
 	// not know.
 	Source Source
+	// Past is nil if the saved state is the last of its keyspace, or is a snapshot of etcd, whose
+	// users only the node can read.
+	Past *Past
 	// DataOnly leaves out the saved trust, settings and revocations.
 	DataOnly bool
 	// OtherTenant allows a restore that would fail with an *OtherTenantError. It implies
@@ -158,6 +161,9 @@ func (a *applier) prepare(ctx context.Context, q *Request) error {
 		}
 	}
 	if err := a.checkFreeName(ctx, q); err != nil {
+		return err
+	}
+	if err := a.checkLastUsers(ctx, q); err != nil {
 		return err
 	}
 	if !q.Options.Replace || q.DataOnly {

@@ -3,12 +3,14 @@ package keyspacerestore
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 
 	"flotilla/client"
 	"flotilla/internal/admin/carry"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/state"
+	"flotilla/server/backup"
 )
 
 // The node keeps the users of a keyspace that is restored in place. A node of version 0.10 would
@@ -21,12 +23,56 @@ var ErrCannotKeepUsers = errors.New("the nodes that answer are older than versio
 
 // chooseUsers says in o which users the result of a restore in place gets.
 func (a *applier) chooseUsers(o *client.RestoreOptions) {
-	switch {
-	case !a.isTaken:
-		o.SavedUsers = false // There are no others.
-	case !o.SavedUsers && !a.provenance.OtherTenant:
-		o.LiveUsers = true
+	o.LiveUsers = a.isTaken && !o.SavedUsers && !a.provenance.OtherTenant
+}
+
+// Past describes a saved state that need not be the last one of its keyspace.
+type Past struct {
+	// Auth is that of the saved state.
+	Auth state.Auth
+	// LastAuth reads that of the keyspace's last state. It is nil if the source has only one state.
+	LastAuth func(context.Context) (state.Auth, error)
+}
+
+// These errors refuse to bring a deleted keyspace back with users that it no longer had, or may
+// not have had, in the end. Nothing has been changed. Options.SavedUsers allows such a restore.
+var (
+	ErrUsersChanged = errors.New("the keyspace's users, roles or Auth switch have changed after that moment")
+	ErrUsersUnknown = errors.New("the saved state has users, and nothing tells which of them were still valid " +
+		"when the keyspace lost its name")
+)
+
+// checkLastUsers refuses to bring a keyspace back under a free name with outdated users. It gets
+// its last trust, so they could give it access that it has never had. No live keyspace can supply
+// the last ones, but a restore of the last state makes one that can.
+func (a *applier) checkLastUsers(ctx context.Context, q *Request) error {
+	o := q.Options
+	if q.Past == nil || !o.Replace || o.Recover || o.SavedUsers || q.OtherTenant {
+		return nil
 	}
+	hasUsers := q.Past.Auth != state.Auth{}
+	if q.Past.LastAuth == nil {
+		if !hasUsers {
+			return nil
+		}
+		// In a cluster that has not had the keyspace, the file is the last that is known of it.
+		here, err := a.readLive(ctx)
+		if err == nil && here.Deleted && here.Reserved != "" {
+			return ErrUsersUnknown
+		}
+		return err
+	}
+
+	last, err := q.Past.LastAuth(ctx)
+	switch {
+	case err != nil && !backup.IsUnsound(err):
+		return err
+	case err != nil && hasUsers:
+		return fmt.Errorf("%w: %v", ErrUsersUnknown, err)
+	case err == nil && last != q.Past.Auth:
+		return ErrUsersChanged
+	}
+	return nil
 }
 
 // checkNoUsers returns ErrCannotKeepUsers unless the saved data has no users and the live keyspace

@@ -45,6 +45,42 @@ func (c *oldNodes) RestoreKeyspace(
 	return client.Imported{}, err
 }
 
+func TestADeletedKeyspaceGetsOutdatedUsersOnlyIfAsked(t *testing.T) {
+	none, early, late := state.Auth{}, state.Auth{Revision: 2}, state.Auth{Revision: 2, Enabled: true, EnabledAt: 2}
+	endsWith := func(last state.Auth, err error) func(context.Context) (state.Auth, error) {
+		return func(context.Context) (state.Auth, error) { return last, err }
+	}
+	damaged := endsWith(none, backup.ErrNoMoment)
+	deleted := ops.DescribedKeyspace{Deleted: true, Reserved: "for its last tenant"}
+	for name, c := range map[string]struct {
+		past Past
+		here ops.DescribedKeyspace
+		want error
+	}{
+		"the same users":           {past: Past{late, endsWith(late, nil)}},
+		"Auth came later":          {past: Past{early, endsWith(late, nil)}, want: ErrUsersChanged},
+		"all users came later":     {past: Past{none, endsWith(late, nil)}, want: ErrUsersChanged},
+		"a damaged end":            {past: Past{early, damaged}, want: ErrUsersUnknown},
+		"the same, without users":  {past: Past{none, damaged}},
+		"a file":                   {past: Past{Auth: early}, here: deleted, want: ErrUsersUnknown},
+		"a file without users":     {here: deleted},
+		"a file, in a new cluster": {past: Past{Auth: early}},
+	} {
+		for _, savedUsers := range []bool{false, true} {
+			cluster, want := &fake{present: c.here}, c.want
+			q := cluster.request()
+			q.Past, q.Options.SavedUsers = &c.past, savedUsers
+			if savedUsers {
+				want = nil
+			}
+			_, err := Keyspace(t.Context(), cluster, q)
+			if !errors.Is(err, want) || (err != nil && len(cluster.changes) > 0) {
+				t.Errorf("%s, with SavedUsers %t: got %v after %q, want %v", name, savedUsers, err, cluster.changes, want)
+			}
+		}
+	}
+}
+
 func TestOldNodesTakeTheSavedUsersOnlyIfAsked(t *testing.T) {
 	on, off := ops.AccessSummary{AuthOn: true}, ops.AccessSummary{AuthOff: true}
 	for name, c := range map[string]struct {

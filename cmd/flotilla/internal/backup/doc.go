@@ -19,6 +19,7 @@
 //	purgeguard.go       refuses a forced purge while the cluster has the keyspace
 //	restore.go          keyspace restore; see flotilla/internal/operator/keyspacerestore
 //	restoreconfirm.go   says what a restore changes, and asks for confirmation
+//	restoreusers.go     reads a deleted keyspace's last Auth, and advises on the users of a restore
 //	past.go             which tenant's past is read, and how far the backup reaches
 //	history.go          backup history and backup get
 //	undo.go             keyspace undo; see flotilla/internal/operator/undo

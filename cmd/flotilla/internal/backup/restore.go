@@ -124,6 +124,8 @@ type restorer struct {
 	// head is the header of the saved state, which says whether the keyspace checks users' rights.
 	// It is nil for a snapshot of etcd, which only the cluster parses.
 	head *state.Head
+	// past is set if the saved state need not be the keyspace's last one.
+	past *keyspacerestore.Past
 	// newestCopy is the newest state of the keyspace that the cluster itself has found in the
 	// backup. The cluster looks only if the keyspace has no quorum, or was lost in a recovery.
 	// lossWarnings are printed if an older state is restored.
@@ -155,6 +157,9 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 		Renumber: s.On("renumber"),
 	}
 	x.options.SavedUsers = x.options.Replace && s.On("saved-users")
+	if x.otherTenant && s.Given("saved-users") && !s.On("saved-users") {
+		s.Refuse("--other-tenant always takes the saved users")
+	}
 	if err := catalog.CheckKeyspaceName(x.targetName); err != nil && x.targetName != x.name {
 		s.Refuse("--as: %w", err)
 	}
@@ -312,6 +317,9 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, clust
 		x.lossWarnings = nil
 	}
 	x.noteGaps(state, live, moment)
+	if moment != (backup.Moment{}) {
+		x.past = &keyspacerestore.Past{LastAuth: lastAuthIn(reader, x.name)}
+	}
 	if x.named.URL != "" && state.Latest {
 		// A note that cannot be read must not keep the keyspace from being restored.
 		if warning, _ := reader.Moved(x.BaseCtx); warning != "" {
@@ -534,7 +542,7 @@ func (x *restorer) fromFile(path string) error {
 			return err
 		}
 		if g.Group == id {
-			x.options.State = true
+			x.options.State, x.past = true, &keyspacerestore.Past{}
 			// The state may be older than the file, as when that was saved from a folder.
 			written := saved.Manifest().Saved.Format(time.RFC3339)
 			return x.send(g, int64(g.BodyLength), "its state in the file that was written at "+written)
@@ -552,6 +560,9 @@ func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 			return err
 		}
 	}
+	if x.past != nil && x.head != nil {
+		x.past.Auth = x.head.Auth
+	}
 	if !x.options.Replace {
 		x.lossWarnings = nil
 	}
@@ -567,6 +578,7 @@ func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 		Name:          x.targetName,
 		Options:       x.options,
 		Source:        x.source,
+		Past:          x.past,
 		DataOnly:      x.dataOnly,
 		OtherTenant:   x.otherTenant,
 		Timeout:       x.Timeout,
@@ -586,10 +598,7 @@ func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 		}
 		err = exit.New(exit.Refused, err, hint+"or add --other-tenant if those clients are to have the keys and the saved users")
 	}
-	if errors.Is(err, keyspacerestore.ErrCannotKeepUsers) {
-		err = exit.New(exit.Refused, err,
-			"nothing was changed; upgrade the nodes, or add --saved-users, with which the saved passwords and rights work again")
-	}
+	err = adviseOnUsers(err, x.name)
 	if e, ok := errors.AsType[*keyspacerestore.RevokeError](err); ok {
 		err = exit.New(exit.Classify(e.Err).Code, e, "nothing was restored; --data-only restores it without revocations, trust and settings")
 	}
@@ -617,6 +626,9 @@ func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 		x.name, what, imported.Revision)
 	if x.targetName != x.name {
 		message = fmt.Sprintf("keyspace %s is a copy of %s with %s", x.targetName, x.name, what)
+		if x.head != nil && x.head.Revision != imported.Revision {
+			message += fmt.Sprintf(", and continues from revision %d", imported.Revision)
+		}
 	}
 	return x.sh.ShowDone(x.Mode, message, result)
 }

@@ -10,7 +10,6 @@ import (
 	"flotilla/internal/admin/carry"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/state"
-	"flotilla/server/backup"
 )
 
 // The node keeps the users of a keyspace that is restored in place. A node of version 0.10 would
@@ -30,49 +29,50 @@ func (a *applier) chooseUsers(o *client.RestoreOptions) {
 type Past struct {
 	// Auth is that of the saved state.
 	Auth state.Auth
-	// LastAuth reads that of the keyspace's last state. It is nil if the source has only one state.
-	LastAuth func(context.Context) (state.Auth, error)
+	// LastInSource reads the Auth of the keyspace's last state in the source. It is nil if the source
+	// has no later state.
+	LastInSource func(context.Context) (state.Auth, error)
+	// LastInCluster reads that of the last state in the cluster's own backup.
+	LastInCluster func(context.Context) (state.Auth, error)
 }
 
 // These errors refuse to bring a deleted keyspace back with users that it no longer had, or may
 // not have had, in the end. Nothing has been changed. Options.SavedUsers allows such a restore.
 var (
-	ErrUsersChanged = errors.New("the keyspace's users, roles or Auth switch have changed after that moment")
+	ErrUsersChanged = errors.New("the keyspace's users, roles or Auth switch have changed after that state")
 	ErrUsersUnknown = errors.New("the saved state has users, and nothing tells which of them were still valid " +
 		"when the keyspace lost its name")
 )
 
-// checkLastUsers refuses to bring a keyspace back under a free name with outdated users. It gets
-// its last trust, so they could give it access that it has never had. No live keyspace can supply
-// the last ones, but a restore of the last state makes one that can.
+// checkLastUsers refuses to bring a keyspace back under its free name with outdated users. It may
+// get its last trust, so they could give it access that it has never had. No live keyspace can
+// supply the last users, but a restore of the last state makes one that can.
 func (a *applier) checkLastUsers(ctx context.Context, q *Request) error {
-	o := q.Options
-	if q.Past == nil || !o.Replace || o.Recover || o.SavedUsers || q.OtherTenant {
+	if q.Past == nil || q.Options.Recover || q.Options.SavedUsers || q.OtherTenant {
 		return nil
 	}
-	hasUsers := q.Past.Auth != state.Auth{}
-	if q.Past.LastAuth == nil {
-		if !hasUsers {
-			return nil
-		}
-		// In a cluster that has not had the keyspace, the file is the last that is known of it.
-		here, err := a.readLive(ctx)
-		if err == nil && here.Deleted && here.Reserved != "" {
-			return ErrUsersUnknown
-		}
+	here, err := a.readLive(ctx)
+	if err != nil {
 		return err
 	}
+	// If the keyspace has ended in this cluster, only that knows its last state.
+	readLast := q.Past.LastInSource
+	if here.Deleted {
+		readLast = q.Past.LastInCluster
+	}
+	if readLast == nil {
+		return nil
+	}
 
-	last, err := q.Past.LastAuth(ctx)
+	// A backup that cannot be read may be the very reason for this restore, so that is no error.
+	last, err := readLast(ctx)
 	switch {
-	case err != nil && !backup.IsUnsound(err):
-		return err
-	case err != nil && hasUsers:
-		return fmt.Errorf("%w: %v", ErrUsersUnknown, err)
+	case err != nil && q.Past.Auth != state.Auth{}:
+		return fmt.Errorf("%w (%v)", ErrUsersUnknown, err)
 	case err == nil && last != q.Past.Auth:
 		return ErrUsersChanged
 	}
-	return nil
+	return ctx.Err()
 }
 
 // checkNoUsers returns ErrCannotKeepUsers unless the saved data has no users and the live keyspace

@@ -51,23 +51,22 @@ func TestADeletedKeyspaceGetsOutdatedUsersOnlyIfAsked(t *testing.T) {
 		return func(context.Context) (state.Auth, error) { return last, err }
 	}
 	damaged := endsWith(none, backup.ErrNoMoment)
-	deleted := ops.DescribedKeyspace{Deleted: true, Reserved: "for its last tenant"}
 	for name, c := range map[string]struct {
-		past Past
-		here ops.DescribedKeyspace
-		want error
+		past        Past
+		deletedHere bool
+		want        error
 	}{
-		"the same users":           {past: Past{late, endsWith(late, nil)}},
-		"Auth came later":          {past: Past{early, endsWith(late, nil)}, want: ErrUsersChanged},
-		"all users came later":     {past: Past{none, endsWith(late, nil)}, want: ErrUsersChanged},
-		"a damaged end":            {past: Past{early, damaged}, want: ErrUsersUnknown},
-		"the same, without users":  {past: Past{none, damaged}},
-		"a file":                   {past: Past{Auth: early}, here: deleted, want: ErrUsersUnknown},
-		"a file without users":     {here: deleted},
-		"a file, in a new cluster": {past: Past{Auth: early}},
+		"the same users":            {Past{late, nil, endsWith(late, nil)}, true, nil},
+		"Auth came later":           {Past{early, nil, endsWith(late, nil)}, true, ErrUsersChanged},
+		"all users came later":      {Past{none, nil, endsWith(late, nil)}, true, ErrUsersChanged},
+		"an old copy of the backup": {Past{early, endsWith(early, nil), endsWith(late, nil)}, true, ErrUsersChanged},
+		"an unknown end":            {Past{early, nil, damaged}, true, ErrUsersUnknown},
+		"the same, without users":   {Past{none, nil, damaged}, true, nil},
+		"a file, in a new cluster":  {Past{early, nil, damaged}, false, nil},
+		"a moment, in a new one":    {Past{early, endsWith(late, nil), damaged}, false, ErrUsersChanged},
 	} {
 		for _, savedUsers := range []bool{false, true} {
-			cluster, want := &fake{present: c.here}, c.want
+			cluster, want := &fake{present: ops.DescribedKeyspace{Deleted: c.deletedHere}}, c.want
 			q := cluster.request()
 			q.Past, q.Options.SavedUsers = &c.past, savedUsers
 			if savedUsers {

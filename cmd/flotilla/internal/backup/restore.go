@@ -156,7 +156,7 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 		Replace:  s.Text("as") == "",
 		Renumber: s.On("renumber"),
 	}
-	x.options.SavedUsers = x.options.Replace && s.On("saved-users")
+	x.options.SavedUsers = x.targetName == x.name && s.On("saved-users")
 	if x.otherTenant && s.Given("saved-users") && !s.On("saved-users") {
 		s.Refuse("--other-tenant always takes the saved users")
 	}
@@ -317,9 +317,7 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, clust
 		x.lossWarnings = nil
 	}
 	x.noteGaps(state, live, moment)
-	if moment != (backup.Moment{}) {
-		x.past = &keyspacerestore.Past{LastAuth: lastAuthIn(reader, x.name)}
-	}
+	x.past = x.pastOfBackup(reader, moment, clusterShips)
 	if x.named.URL != "" && state.Latest {
 		// A note that cannot be read must not keep the keyspace from being restored.
 		if warning, _ := reader.Moved(x.BaseCtx); warning != "" {
@@ -542,7 +540,7 @@ func (x *restorer) fromFile(path string) error {
 			return err
 		}
 		if g.Group == id {
-			x.options.State, x.past = true, &keyspacerestore.Past{}
+			x.options.State, x.past = true, &keyspacerestore.Past{LastInCluster: x.lastAuthInOwnBackup}
 			// The state may be older than the file, as when that was saved from a folder.
 			written := saved.Manifest().Saved.Format(time.RFC3339)
 			return x.send(g, int64(g.BodyLength), "its state in the file that was written at "+written)
@@ -560,7 +558,9 @@ func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 			return err
 		}
 	}
-	if x.past != nil && x.head != nil {
+	if x.head == nil || x.targetName != x.name {
+		x.past = nil // The node refuses such a state, and a copy has clients of its own.
+	} else if x.past != nil {
 		x.past.Auth = x.head.Auth
 	}
 	if !x.options.Replace {

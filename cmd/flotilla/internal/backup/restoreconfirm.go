@@ -88,7 +88,7 @@ func (x *restorer) confirmNew() error {
 	var rights []string
 	if x.head != nil && x.head.Auth.Enabled {
 		rights = append(rights, fmt.Sprintf(
-			"the saved passwords open keyspace %s, also those that were changed or removed since",
+			"the saved passwords open keyspace %s, also any that were changed or removed since",
 			x.targetName,
 		))
 	}

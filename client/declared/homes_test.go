@@ -57,19 +57,23 @@ func TestAFileMustSayWhereTheClientsOfASharedCAGo(t *testing.T) {
 
 func TestADumpHasTheChoicesThatANewClusterNeeds(t *testing.T) {
 	root, other := etcdtest.NewAuthority(t, "company"), etcdtest.NewAuthority(t, "other").Certificate
+	orphaned := etcdtest.NewAuthority(t, "orphaned").Certificate
 	var dump string
 	simulate(t, 1, func(t *testing.T, c cluster) {
 		c.apply(fileOf(
 			trusting("a", other, ""), trusting("b", other, "no-home"),
 			trusting("c", root.Certificate, "home"), trusting("d", root.Intermediate("issuing").Certificate, ""),
 		))
+		c.apply(fileOf(trusting("gone", orphaned, "home"), trusting("left", orphaned, "")))
+		check(t, c.client.DeleteKeyspace(t.Context(), "gone"))
 		dump = c.dump()
 		c.wantNoChange(dump)
 	})
 	simulate(t, 1, func(t *testing.T, c cluster) {
 		c.apply(dump)
 		view := c.Node(1).Host.View()
-		if !certauth.HasNoHome(view, certauth.IDOf(other)) || !certauth.IsChosen(view, certauth.IDOf(root.Certificate)) {
+		isRefused := func(ca *x509.Certificate) bool { return certauth.HasNoHome(view, certauth.IDOf(ca)) }
+		if !isRefused(other) || !isRefused(orphaned) || !certauth.IsChosen(view, certauth.IDOf(root.Certificate)) {
 			t.Errorf("a choice is lost in\n%s", dump)
 		}
 	})

@@ -88,6 +88,10 @@ func TestAnExportBringsADeletedTenantsUsersBackOnlyIfAsked(t *testing.T) {
 
 		_, err := admin.Lifecycle.Restore(ctx, "a", bytes.NewReader(export), ofOwnTenant)
 		wantRefusal(t, err, flotilla.CodeUnsafe, "--saved-users")
+		wantError(t, admin.ReuseKeyspaceName(ctx, "a", flotilla.ReuseOptions{KeepCertificates: true}), nil)
+		_, err = admin.Lifecycle.Restore(ctx, "a", bytes.NewReader(export), ofOwnTenant)
+		wantRefusal(t, err, flotilla.CodeUnsafe, "--saved-users")
+
 		asked := flotilla.RestoreOptions{Replace: true, SavedUsers: true}
 		mustValue(admin.Lifecycle.Restore(ctx, "a", bytes.NewReader(export), asked))
 		wantError(t, equal(usersOf(t, c.Node(1), "a"), "app:"), nil)

@@ -10,9 +10,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/catalog"
 	"flotilla/internal/admin/carry"
-	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/format/state"
 	"flotilla/mvcc"
@@ -93,11 +91,12 @@ func (lc *Lifecycle) planUsers(ctx context.Context, plan *restorePlan) (*liveUse
 }
 
 // usersOfDeleted is planUsers for a name that no keyspace has. An export that gives a tenant its
-// reserved name back may be older than that tenant's last users, which are unknown. For a state,
-// the caller decides, because it knows whether that is the last one.
+// name back may be older than that tenant's last users, which are unknown. For a state, the caller
+// decides, because it knows whether that is the last one.
 func (lc *Lifecycle) usersOfDeleted(plan *restorePlan) *liveUsers {
-	isReserved := certauth.ReservationOf(lc.host.View(), plan.name).State == catalog.NameReserved
-	if !takesTenantFromFile(plan.RestoreOptions) || !isReserved || takesSavedUsers(plan.RestoreOptions) {
+	last := lc.host.View().Reservation(plan.name).Lineage
+	returns := last != 0 && last == plan.FullProvenance().Lineage
+	if plan.State || !returns || takesSavedUsers(plan.RestoreOptions) {
 		return nil
 	}
 	return &liveUsers{isUnknown: true, isDeleted: true}

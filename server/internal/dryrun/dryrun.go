@@ -171,10 +171,28 @@ func (r *dryRun) describeCA(keyspace string, der catalog.Authority) ops.TrustedC
 	trusted := ops.TrustedCA{DER: []byte(der)}
 	if ca, err := x509.ParseCertificate(trusted.DER); err == nil {
 		trusted.Home = certauth.IsHome(r.now, keyspace, ca)
-		trusted.NoHome = certauth.HasNoHome(r.now, certauth.IDOf(ca))
+		trusted.NoHome = !trusted.Home && (certauth.HasNoHome(r.now, certauth.IDOf(ca)) || r.hasLostHome(ca))
 		trusted.Chosen = certauth.IsChosen(r.now, certauth.IDOf(ca))
 	}
 	return trusted
+}
+
+// hasLostHome reports whether the clients of ca are refused unless they name a keyspace, because
+// its home is deleted or has distrusted it. A dump must say so, or a new cluster would give them to
+// another keyspace.
+func (r *dryRun) hasLostHome(ca *x509.Certificate) bool {
+	id := certauth.IDOf(ca)
+	b, _ := certauth.Find(r.now, id)
+	isSame := func(der catalog.Authority) bool {
+		other, err := x509.ParseCertificate([]byte(der))
+		return err == nil && certauth.IDOf(other) == id
+	}
+	for g := range r.now.Live() {
+		if b.LeadsTo(g.Name) {
+			return !slices.ContainsFunc(g.Access.Authorities, isSame)
+		}
+	}
+	return b.HasHome()
 }
 
 // tryTrust checks the CAs that want declares for the keyspace g, and records warnings and the first

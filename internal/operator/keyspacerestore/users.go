@@ -29,8 +29,8 @@ func (a *applier) chooseUsers(o *client.RestoreOptions) {
 type Past struct {
 	// Auth is that of the saved state.
 	Auth state.Auth
-	// LastInSource reads the Auth of the keyspace's last state in the source. It is nil if the source
-	// has no later state.
+	// LastInSource reads the Auth of the keyspace's last state in the source. It is nil if the
+	// source has no later state.
 	LastInSource func(context.Context) (state.Auth, error)
 	// LastInCluster reads that of the last state in the cluster's own backup.
 	LastInCluster func(context.Context) (state.Auth, error)

@@ -10,6 +10,7 @@ import (
 	"flotilla/internal/admin/carry"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/state"
+	"flotilla/server/backup"
 )
 
 // The node keeps the users of a keyspace that is restored in place. A node of version 0.10 would
@@ -42,6 +43,8 @@ var (
 	ErrUsersChanged = errors.New("the keyspace's users, roles or Auth switch have changed after that state")
 	ErrUsersUnknown = errors.New("the saved state has users, and nothing tells which of them were still valid " +
 		"when the keyspace lost its name")
+	ErrUsersNeedKey = errors.New("the backup is encrypted, and only it tells whether the keyspace's users, roles or " +
+		"Auth switch have changed after that state")
 )
 
 // checkLastUsers refuses to bring a keyspace back under its free name with outdated users. It may
@@ -64,15 +67,22 @@ func (a *applier) checkLastUsers(ctx context.Context, q *Request) error {
 		return nil
 	}
 
-	// A backup that cannot be read may be the very reason for this restore, so that is no error.
+	saved := q.Past.Auth
 	last, err := readLast(ctx)
 	switch {
-	case err != nil && q.Past.Auth != state.Auth{}:
-		return fmt.Errorf("%w (%v)", ErrUsersUnknown, err)
-	case err == nil && last != q.Past.Auth:
+	case errors.Is(err, backup.ErrKey):
+		return ErrUsersNeedKey
+	case err != nil && saved != state.Auth{}:
+		return fmt.Errorf("%w (the last state cannot be read from the backup that should have it: %v)", ErrUsersUnknown, err)
+	case err != nil:
+		// A backup that cannot be read may be the very reason for this restore.
+		return ctx.Err()
+	case saved.Revision > last.Revision || (saved.Revision == last.Revision && saved.Enabled && !last.Enabled):
+		return fmt.Errorf("%w (the backup ends before the saved state)", ErrUsersUnknown)
+	case saved != last:
 		return ErrUsersChanged
 	}
-	return ctx.Err()
+	return nil
 }
 
 // checkNoUsers returns ErrCannotKeepUsers unless the saved data has no users and the live keyspace

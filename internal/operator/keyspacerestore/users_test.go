@@ -60,6 +60,8 @@ func TestADeletedKeyspaceGetsOutdatedUsersOnlyIfAsked(t *testing.T) {
 		"Auth came later":           {Past{early, nil, endsWith(late, nil)}, true, ErrUsersChanged},
 		"all users came later":      {Past{none, nil, endsWith(late, nil)}, true, ErrUsersChanged},
 		"an old copy of the backup": {Past{early, endsWith(early, nil), endsWith(late, nil)}, true, ErrUsersChanged},
+		"a backup that ends early":  {Past{late, nil, endsWith(early, nil)}, true, ErrUsersUnknown},
+		"a backup without its key":  {Past{none, nil, endsWith(none, backup.ErrKey)}, true, ErrUsersNeedKey},
 		"an unknown end":            {Past{early, nil, damaged}, true, ErrUsersUnknown},
 		"the same, without users":   {Past{none, nil, damaged}, true, nil},
 		"a file, in a new cluster":  {Past{early, nil, damaged}, false, nil},

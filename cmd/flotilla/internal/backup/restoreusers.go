@@ -77,7 +77,9 @@ func adviseOnUsers(err error, name string) error {
 		safeWay = "upgrade the nodes"
 	case errors.Is(err, keyspacerestore.ErrUsersChanged):
 		safeWay = "to keep the last users, first restore the backup's last state of " + name +
-			", without --at or --revision, and then repeat this command"
+			", without --at or --revision, and then repeat this command without --as"
+	case errors.Is(err, keyspacerestore.ErrUsersNeedKey):
+		safeWay = "give its key with --identity FILE"
 	case errors.Is(err, keyspacerestore.ErrUsersUnknown):
 		safeWay = "check the users in a copy that you restore with --as NEW"
 	default:

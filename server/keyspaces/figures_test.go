@@ -47,7 +47,7 @@ func TestFiguresFollowAKeyspace(t *testing.T) {
 		})
 		await("full", func(k protocol.KeyspaceStatus) bool {
 			put()
-			return inside.Admin(c.Node(1).Host).SetKeyspaceQuota(t.Context(), "a", 1<<20) == nil &&
+			return inside.Admin(c.Node(1).Host).ForceKeyspaceQuota(t.Context(), "a", 1<<20) == nil &&
 				k.Alarm == protocol.AlarmNoSpace
 		})
 		c.Kill(1)

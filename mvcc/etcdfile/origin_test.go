@@ -52,7 +52,10 @@ func TestADatabaseThatEtcdHasUsedNamesNoTenant(t *testing.T) {
 	defer db.Close()
 
 	var snapshot bytes.Buffer
-	must(t, db.View(func(tx *bolt.Tx) error { return tx.Copy(&snapshot) }))
+	must(t, db.View(func(tx *bolt.Tx) error {
+		_, err := tx.WriteTo(&snapshot)
+		return err
+	}))
 	wantOrigin(t, "its snapshot", snapshot.Bytes(), Origin{})
 
 	must(t, db.Update(func(tx *bolt.Tx) error { return tx.Bucket([]byte(metaBucket)).Put([]byte("k"), nil) }))

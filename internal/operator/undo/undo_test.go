@@ -38,10 +38,6 @@ func withKeyspace(t *testing.T, test func(*testing.T, keyspace)) {
 	})
 }
 
-func (k keyspace) Range(ctx context.Context, q *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return pb.NewKVClient(k.conn).Range(ctx, q)
-}
-
 func (k keyspace) Txn(ctx context.Context, q *pb.TxnRequest) (*pb.TxnResponse, error) {
 	return pb.NewKVClient(k.conn).Txn(ctx, q)
 }

@@ -23,6 +23,7 @@
 //	past.go             which tenant's past is read, and how far the backup reaches
 //	history.go          backup history and backup get
 //	undo.go             keyspace undo; see flotilla/internal/operator/undo
+//	undolive.go         reaches the running keyspace, and checks that it can take an undo
 //	undodiff.go         prints the difference that an undo would write
 //	snapshot.go         snapshot, with snapshotsave.go and snapshotinspect.go
 //	offline.go          offline verify and dump

@@ -13,23 +13,16 @@ import (
 	"github.com/urfave/cli/v2"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"flotilla/catalog"
-	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/etcdclient"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/admin/status/selection"
-	"flotilla/internal/admin/status/serving"
-	"flotilla/internal/admin/tenant/settings"
-	"flotilla/internal/format/linkwire"
 	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/operator/undo"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/internal/util/phrase"
 	"flotilla/server/backup"
-	"flotilla/server/keyspaces"
 )
 
 // UndoCommand returns "flotilla keyspace undo".
@@ -61,17 +54,6 @@ type undoer struct {
 	keys                     mvccwire.KeyRange
 	moment                   backup.Moment
 	deleteNewer, dryRun, yes bool
-}
-
-// liveKeyspace implements undo.Keyspace.
-type liveKeyspace struct{ *etcdclient.Client }
-
-func (k liveKeyspace) Range(ctx context.Context, q *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return etcdclient.Read(ctx, k.Client, pb.NewKVClient, pb.KVClient.Range, q)
-}
-
-func (k liveKeyspace) Txn(ctx context.Context, q *pb.TxnRequest) (*pb.TxnResponse, error) {
-	return etcdclient.Write(ctx, k.Client, pb.NewKVClient, pb.KVClient.Txn, q)
 }
 
 // undoResult is the JSON form of the last line.
@@ -109,17 +91,14 @@ func keyspaceUndo(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 				"'flotilla keyspace restore "+x.name+"' brings back one that was deleted")
 		}
 		return x.open(ctx, source, func(*past) error {
-			return etcdclient.WithName(c.BaseCtx, sh, s, x.name, func(_ context.Context, k *etcdclient.Client) error {
-				x.etcd = liveKeyspace{k}
-				return x.run()
-			})
+			return x.withLiveKeyspace(s, x.run)
 		})
 	})
 }
 
 func (x *undoer) run() error {
 	// Check the keyspace and its etcd port first, because reading the backup may take long.
-	if err := x.checkWritable(0); err != nil {
+	if err := x.checkWritable(nil); err != nil {
 		return err
 	}
 	if _, err := x.etcd.Range(x.BaseCtx, &pb.RangeRequest{Key: x.keys.Key, CountOnly: true}); err != nil {
@@ -158,7 +137,7 @@ func (x *undoer) run() error {
 			"nothing to undo: %s differs from revision %d; to undo that revision itself, choose an earlier moment",
 			which, savedRevision), result)
 	}
-	if err := x.checkWritable(plan.Growth); err != nil {
+	if err := x.checkWritable(plan); err != nil {
 		return err
 	}
 	limits := x.limits()
@@ -203,70 +182,13 @@ func (x *undoer) compare() (_ *undo.Plan, savedRevision int64, _ error) {
 	return plan, state.Revision, err
 }
 
-// checkWritable fails unless the keyspace takes writes of its own, and has the quota for growth
-// more bytes. A write beyond the quota would raise the alarm NOSPACE for all its clients. It also
-// ties the etcd client to the keyspace that it has checked.
-func (x *undoer) checkWritable(growth int64) error {
-	ctx, cancel := x.OperationContext()
-	defer cancel()
-	status, err := x.Survey(selection.With(ctx, selection.Names(x.name)))
-	if err != nil {
-		return err
-	}
-	i := slices.IndexFunc(status.Keyspaces, func(k protocol.KeyspaceStatus) bool {
-		return k.Name == x.name && k.Group == x.live.Group
-	})
-	if i < 0 {
-		return exit.New(exit.Precondition,
-			fmt.Errorf("keyspace %s was deleted or replaced meanwhile: nothing was changed", x.name),
-			"look at it, and repeat the command if you still want to")
-	}
-	cluster, err := clusterIDOf(&status)
-	if err != nil {
-		return err
-	}
-	x.etcd.Expect(catalog.EtcdClusterID(cluster, x.live.Group))
-
-	k := status.Keyspaces[i]
-	refuse := func(why, next string) error {
-		return exit.Named(exit.Refused, "not_writable", fmt.Errorf("keyspace %s %s: nothing was changed", x.name, why), next)
-	}
-	switch obstacle := serving.Check(k); {
-	case k.Link != nil && k.Link.State != linkwire.Switched.String():
-		// One that forwards would take the writes, and pass them to its source.
-		return refuse("follows a source", "undo the keys at the source, or take over first with 'flotilla keyspace switch "+x.name+"'")
-	case obstacle != serving.None && !(obstacle.Brief && k.Measured):
-		return refuse(obstacle.Text, obstacle.Next.For(x.name).String())
-	case k.SizeBytes+growth > k.QuotaBytes:
-		return refuse(
-			fmt.Sprintf("has %s of its quota left, and the undo needs %s", phrase.Size(k.QuotaBytes-k.SizeBytes), phrase.Size(growth)),
-			fmt.Sprintf("raise the quota with 'flotilla keyspace quota %s SIZE', or free space with 'flotilla keyspace compact %[1]s'", x.name))
-	}
-	return nil
-}
-
-// limits returns the keyspace's own limits on a transaction, or else etcd's defaults. The nodes do
-// not tell the values of their flags.
-func (x *undoer) limits() undo.Limits {
-	standard := keyspaces.DefaultRequestLimits()
-	amount := func(name string, standard int64) int {
-		for _, setting := range x.live.Settings {
-			if n, ok := settings.Keyspace.Find(name).Limit.Amount(setting.Value); ok && setting.Name == name {
-				return int(n)
-			}
-		}
-		return int(standard)
-	}
-	return undo.Limits{Bytes: amount(settings.RequestBytes, standard.Bytes), Operations: amount(settings.TxnOps, standard.TxnOps)}
-}
-
 func (x *undoer) confirmAndApply(plan *undo.Plan, limits undo.Limits, result undoResult) error {
 	if !x.yes {
 		question := fmt.Sprintf("In keyspace %s, %s?", x.name, result.changes("recreate", "revert", "delete"))
 		if err := x.sh.Confirm(x.BaseCtx, question); err != nil {
 			return err
 		}
-		if err := x.checkWritable(plan.Growth); err != nil {
+		if err := x.checkWritable(plan); err != nil {
 			return err
 		}
 	}

@@ -155,6 +155,37 @@ func TestNewKeyspaceContinuesFromItsFirstBaseAfterACrashOfAllNodes(t *testing.T)
 	})
 }
 
+// The crash has come before the first position was stored. What follows fills more than one pack.
+func TestBackupResumesAfterACrashWheneverTheLogHasTheCommands(t *testing.T) {
+	for name, setsAside := range map[string]bool{"a live keyspace": false, "one that is set aside": true} {
+		t.Run(name, func(t *testing.T) {
+			simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+				g := c.createBackedUp("a")
+				c.setBucketUp(false)
+				c.killAll()
+				check(t, os.RemoveAll(filepath.Join(c.dir, "1", positionsFile)))
+				c.startAll()
+				first := c.apply(g, put("k", "1", 0))
+				if setsAside {
+					_, err := c.nodes[1].node.Lifecycle().SetAside(t.Context(), "a")
+					check(t, err)
+				}
+				for size := 0; size <= records.MaxPackBytes && !setsAside; size += 1 << 20 {
+					check(t, c.write(c.nodes[1], g, put("k", strings.Repeat("v", 1<<20), 0)))
+				}
+				c.setBucketUp(true)
+				c.wait(time.Minute)
+
+				spans, err := c.reader().List(t.Context(), "a")
+				if err != nil || len(spans) != 1 {
+					t.Errorf("the backup has %+v, %v", spans, err)
+				}
+				c.expect("a", Moment{Time: first.time}, first)
+			})
+		})
+	}
+}
+
 // Another tenant's backlog can keep the node uploading for half a minute.
 func TestFirstPositionIsStoredBeforeTheNextPackOfABacklog(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {

@@ -357,12 +357,8 @@ func (s *Shipper) hasFewerCommands(e records.Extent, at position) bool {
 // keyspace that had no position at all also gets a new base, which is a full copy, because the
 // encryption keys may have changed.
 func (s *Shipper) resume(t *target, e records.Extent) {
-	r, _ := s.host.Replica(e.Group)
-	g, _ := s.host.View().FindGroup(e.Group)
-	commands, last, err := s.host.Group(e.Group).Commands(e.To, r.Commit, records.MaxPackBytes)
-	// Resume only if the log has all commands since the piece, they fit in one upload, each has a
-	// time, and the keyspace has kept its name.
-	if err == nil && last >= r.Commit && allTimed(commands) && g.Name == e.Name {
+	// A keyspace that was deleted or replaced since is still shipped under its former name.
+	if g, _ := s.host.View().FindGroup(e.Group); g.OwnName() == e.Name && s.hasTimedCommandsAfter(e) {
 		s.tracker.merge(t.settings.Series, []position{{
 			Group:    e.Group,
 			Name:     e.Name,
@@ -371,6 +367,20 @@ func (s *Shipper) resume(t *target, e records.Extent) {
 			Shipped:  e.Last,
 		}})
 	}
+}
+
+// hasTimedCommandsAfter reports whether the local log has all committed commands after the piece e,
+// and each has a time. It reads them in parts, because they may fill many packs.
+func (s *Shipper) hasTimedCommandsAfter(e records.Extent) bool {
+	r, _ := s.host.Replica(e.Group)
+	for after := e.To; after < r.Commit; {
+		commands, last, err := s.host.Group(e.Group).Commands(after, r.Commit, maxShareBytes)
+		if err != nil || last <= after || !allTimed(commands) {
+			return false
+		}
+		after = last
+	}
+	return true
 }
 
 // allTimed reports whether each command carries the time at which its leader proposed it. Commands

@@ -100,7 +100,8 @@ func (s *Shipper) open(b catalog.Backup) (t *target, err error) {
 // The folder is named after the cluster's id, unless that folder holds another history, such as
 // that of a lost cluster with the same id. The cluster then gets a new folder.
 //
-// Every node that is up must be able to use the bucket, or the error has CodeConflict. Wrong
+// Every node that is up must be able to use the bucket, or the error has CodeConflict. So it has
+// for a directory that has lost the cluster's backup, unless b asks for a new series. Wrong
 // settings are CodeBadRequest.
 func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 	// Reading the settings brings the local catalog up to date.
@@ -120,6 +121,7 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 	if err != nil {
 		return err
 	}
+	isAnew := b.Series != 0
 	b = completeSettings(b, was)
 	if err := checkLimits(b); err != nil {
 		return &wire.Error{Code: wire.CodeBadRequest, Detail: err.Error()}
@@ -135,7 +137,12 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 		return inside.Admin(s.host).SetBackup(ctx, b)
 	}
 
-	err = s.takePlace(ctx, t, was)
+	if !isAnew {
+		err = s.checkNotEmptied(ctx, t)
+	}
+	if err == nil {
+		err = s.takePlace(ctx, t, was)
+	}
 	if err == nil {
 		err = s.claimFolder(ctx, t)
 	}

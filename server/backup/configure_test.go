@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"flotilla"
 	"flotilla/catalog"
@@ -307,42 +306,6 @@ func TestRefusedSettingsLeaveABareMountPointBare(t *testing.T) {
 			}
 		}
 	})
-}
-
-// No node has the share mounted, so the backup fails, and the operator wants to repeat its command.
-func TestBackupReturnsToAShareThatIsMountedBeforeTheCommand(t *testing.T) {
-	for name, hasSlipped := range map[string]bool{"at once": false, "after a command without it": true} {
-		t.Run(name, func(t *testing.T) {
-			simulateRunning(t, 1, func(t *testing.T, c *cluster) {
-				g := c.createBackedUp("a")
-				early := c.putAndShip(g, "early")
-				c.setBucketUp(false)
-				check(t, os.Mkdir(c.source.URL, 0o700))
-				meanwhile := c.putAndShip(g, "meanwhile")
-				if hasSlipped {
-					// This is the known gap: the backup goes to the mount point.
-					c.configure(catalog.Backup{})
-					c.wait(time.Minute)
-					c.expect("a", Moment{}, meanwhile)
-				}
-
-				// A mount hides what the mount point has.
-				check(t, os.Rename(c.source.URL, c.source.URL+".hidden"))
-				c.setBucketUp(true)
-				c.configure(catalog.Backup{})
-				late := c.putAndShip(g, "late")
-				c.wait(time.Minute)
-				c.expect("a", Moment{Revision: early.revision}, early)
-				c.expect("a", Moment{}, late)
-				if !hasSlipped {
-					c.expect("a", Moment{Revision: meanwhile.revision}, meanwhile)
-				}
-				if codes := c.findings(); codes != nil {
-					t.Errorf("the findings are %v", codes)
-				}
-			})
-		})
-	}
 }
 
 func TestOmittedDurationsKeepTheirLastValuesForThePlace(t *testing.T) {

@@ -35,6 +35,23 @@ type probe struct {
 	Key      string
 }
 
+// checkNotEmptied fails if the backup goes or has gone to the directory of t, and that has nothing
+// left of it. Nothing tells an emptied directory from a mount point without its file system, where
+// the backup would go to the node's own disk.
+func (s *Shipper) checkNotEmptied(ctx context.Context, t *target) error {
+	isHere := func(b catalog.Backup) bool { return isAt(b, t.settings.To, t.settings.Endpoint) }
+	if _, wasUsed := lastRemembered(s.host.View(), isHere); !wasUsed || !bucket.IsUnprepared(t.bucket) {
+		return nil
+	}
+	// A copy of the backup may lack the empty folder that Prepare makes.
+	if lives, _ := findLives(ctx, t.bucket); len(lives) > 0 {
+		return nil
+	}
+	return fmt.Errorf("the backup was in %s, but node %d finds nothing of it there: "+
+		"mount its file system; or add --anew if that backup is gone, and a new one is to begin in this directory",
+		t.settings.To, s.host.NodeID())
+}
+
 // prepareIfShared makes a directory that is not prepared ready for the backup, once all nodes have
 // passed a probe in a scratch folder there. So a refusal leaves nothing by which a bare mount point
 // could pass for the backup's directory.

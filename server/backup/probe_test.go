@@ -1,0 +1,73 @@
+//go:build integration
+
+package backup
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"flotilla/catalog"
+)
+
+// No node has the share mounted, so the backup fails, and a script repeats its command.
+func TestEmptiedDirectoryIsNotTakenForTheOldOne(t *testing.T) {
+	leaves := map[string]func(*cluster){
+		"the present location": func(*cluster) {},
+		"after a stop":         (*cluster).stopBackup,
+	}
+	for name, leave := range leaves {
+		t.Run(name, func(t *testing.T) {
+			simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+				g := c.createBackedUp("a")
+				early := c.putAndShip(g, "early")
+				leave(c)
+				c.setBucketUp(false)
+				expectRefusal := func() {
+					t.Helper()
+					err := c.nodes[1].Configure(t.Context(), catalog.Backup{To: c.source.URL + "/"})
+					left, _ := os.ReadDir(c.source.URL)
+					if err == nil || !strings.Contains(err.Error(), "--anew") || len(left) > 0 {
+						t.Fatalf("the command gives %v, and leaves %v", err, left)
+					}
+				}
+				expectRefusal()
+				check(t, os.Mkdir(c.source.URL, 0o700))
+				expectRefusal()
+
+				check(t, os.Remove(c.source.URL))
+				c.setBucketUp(true)
+				c.configure(catalog.Backup{})
+				late := c.putAndShip(g, "late")
+				c.wait(time.Minute)
+				c.expect("a", Moment{Revision: early.revision}, early)
+				c.expect("a", Moment{}, late)
+				if codes := c.findings(); codes != nil {
+					t.Errorf("the findings are %v", codes)
+				}
+			})
+		})
+	}
+}
+
+func TestEmptiedDirectoryIsTakenAnew(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		last := c.putAndShip(c.createBackedUp("a"), "1")
+		c.setBucketUp(false)
+		c.configure(catalog.Backup{Series: 1})
+		c.wait(time.Minute)
+		c.expect("a", Moment{}, last)
+	})
+}
+
+// Many programs that copy a directory leave out its empty folders.
+func TestCopyOfTheDirectoryIsTakenForTheOldOne(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		check(t, os.Remove(filepath.Join(c.source.URL, ".partial")))
+		check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{To: c.source.URL}))
+		c.expect("a", Moment{}, c.putAndShip(g, "1"))
+	})
+}

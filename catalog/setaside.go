@@ -28,6 +28,10 @@ type SetAside struct {
 	// SparesKept says that no operator has asked for the deletion. If the keyspace is kept, the
 	// outcome is then RefusedVersion.
 	SparesKept bool `record:",optional"`
+	// Revision and AuthRevision become those of the Tenure, if the command begins a deletion. They
+	// need upgrade level 11.
+	Revision     int64 `record:",optional"`
+	AuthRevision int64 `record:",optional"`
 }
 
 // Keep ends the expiry of the keyspace ID, which must be set aside. It also takes back a deletion
@@ -64,6 +68,8 @@ func (c SetAside) apply(s *pendingView, _ wire.Term) Result {
 	}
 	g = s.endTenure(g, c.At)
 	if isDeletion {
+		g.Last.Revision = max(g.Last.Revision, c.Revision)
+		g.Last.AuthRevision = max(g.Last.AuthRevision, c.AuthRevision)
 		s.putGroup(s.deleting(g, c.NewName, c.Until))
 	} else {
 		s.putGroup(g.setAside(c.NewName, c.Until))

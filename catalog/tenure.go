@@ -33,6 +33,11 @@ type Tenure struct {
 	// NeedsNoBackup says that the keyspace was deleted while the cluster had no backup. Its
 	// deletion waits for none, and cannot be taken back.
 	NeedsNoBackup bool
+	// Revision and AuthRevision are those that the keyspace had when its deletion began, from
+	// upgrade level 11 on. A backup that ends before them lacks its last writes. Both are 0 if no
+	// deletion has waited for the backup.
+	Revision     int64 `record:",optional"`
+	AuthRevision int64 `record:",optional"`
 }
 
 func (t *Tenure) equal(o *Tenure) bool {
@@ -42,7 +47,9 @@ func (t *Tenure) equal(o *Tenure) bool {
 		t.Next == o.Next &&
 		t.NextSince == o.NextSince &&
 		t.NextIsSuccessor == o.NextIsSuccessor &&
-		t.NeedsNoBackup == o.NeedsNoBackup
+		t.NeedsNoBackup == o.NeedsNoBackup &&
+		t.Revision == o.Revision &&
+		t.AuthRevision == o.AuthRevision
 }
 
 // recordsTenures reports whether a keyspace that loses its name gets a Tenure, and is immutable.

@@ -183,9 +183,9 @@ func (r *Reader) awaitAccount(ctx context.Context, q question) (*account, error)
 	return a, nil
 }
 
-// disagreements returns the groups that the saved catalog has but that were never uploaded, and
-// those that have got a name after it was saved. lastUpload is the time of the latest upload that
-// shows the cluster at work on them.
+// disagreements returns the groups that the saved catalog has but that were never uploaded, those
+// that have got a name after it was saved, and those whose deletion waits for their last writes.
+// lastUpload is the time of the latest upload that shows the cluster at work on them.
 func (a *account) disagreements() (groups []wire.GroupID, lastUpload int64) {
 	if a.newest.View == nil {
 		return nil, 0
@@ -202,6 +202,8 @@ func (a *account) disagreements() (groups []wire.GroupID, lastUpload int64) {
 		if standingOf(a.newest.View, id) == laterHolder {
 			groups = append(groups, id.Group)
 			lastUpload = max(lastUpload, history.began())
+		} else if g, _ := a.newest.FindGroup(id.Group); history.findEnd().revision < g.Last.Revision {
+			groups = append(groups, id.Group)
 		}
 	}
 	for g := range a.newest.Live() {

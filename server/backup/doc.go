@@ -109,6 +109,7 @@
 //	mixed.go           refusing pieces of two histories
 //	integrity.go       checking all keyspaces for mixed histories and lost tails
 //	absence.go         whether a keyspace has ended while the backup was elsewhere
+//	deletedend.go      whether the backup has the last writes of a deleted keyspace
 //	replay.go          Restore
 //	keyhistory.go      KeyHistory: which chains cover a period
 //	keyreplay.go       the changes of some keys in one chain

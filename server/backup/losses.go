@@ -41,6 +41,8 @@ func (x *verification) losses(ctx context.Context, a *account) (map[string][]Ver
 				ErrNoMoment, id.Name))
 		} else if err := a.lostEnd(history); err != nil {
 			add(id, c.end.Revision, err)
+		} else if err := x.lostBeforeDeletion(history); err != nil {
+			add(id, c.end.Revision, err)
 		} else if inventoryEnds != nil && a.isHidden(history, inventoryEnds[id]) {
 			add(id, c.end.Revision, hiddenError(subjectOf(history.pieces[0].Extent)))
 		} else if standingOf(a.newest.View, id) == laterHolder && len(history.ofKind(records.KindEnded)) == 0 {
@@ -62,7 +64,8 @@ func (x *verification) losses(ctx context.Context, a *account) (map[string][]Ver
 }
 
 // lostPolicies returns the faults of the older catalogs from which a restore takes the trust and
-// settings of deleted keyspaces. Any other error ends the verification.
+// settings of deleted keyspaces. It also notes the revisions of those deletions. Any other error
+// ends the verification.
 func (x *verification) lostPolicies(ctx context.Context, a *account) (results []Verdict, _ error) {
 	// note turns an unusable catalog into a verdict on the catalog p, which has led to it.
 	note := func(p piece, err error) error {
@@ -75,12 +78,17 @@ func (x *verification) lostPolicies(ctx context.Context, a *account) (results []
 	if a.catalogFault() != nil {
 		return nil, nil
 	}
+	x.noteDeletions(a.newest.View)
 	if x.name != "" {
 		for _, history := range x.historiesToVerify(a, x.name) {
 			// Another verdict tells of a keyspace that no catalog has.
 			_, _, err := a.lastPolicy(ctx, history.id())
 			if !errors.Is(err, ErrNoMoment) && note(lastPiece(a.catalogs), err) != nil {
 				return nil, err
+			}
+			// lastPolicy has just read this row, and has reported a fault on the way.
+			if row, err := a.lastRow(ctx, history.id()); err == nil {
+				x.noteDeletion(&row.Group)
 			}
 		}
 		return results, nil
@@ -93,7 +101,7 @@ func (x *verification) lostPolicies(ctx context.Context, a *account) (results []
 		if before.Revision == a.catalogs[min(i+1, len(a.catalogs)-1)].Revision {
 			continue
 		}
-		if err := note(after, a.checkDeletion(ctx, before, after)); err != nil {
+		if err := note(after, x.checkDeletion(ctx, before, after)); err != nil {
 			return nil, err
 		}
 	}
@@ -101,16 +109,17 @@ func (x *verification) lostPolicies(ctx context.Context, a *account) (results []
 }
 
 // checkDeletion reads the catalogs on both sides of a deletion.
-func (r *Reader) checkDeletion(ctx context.Context, before, after piece) error {
-	last, err := r.readCatalog(ctx, before)
+func (x *verification) checkDeletion(ctx context.Context, before, after piece) error {
+	last, err := x.readCatalog(ctx, before)
 	if err != nil {
 		return err
 	}
-	next, err := r.readCatalog(ctx, after)
+	x.noteDeletions(last.View)
+	next, err := x.readCatalog(ctx, after)
 	if err != nil {
 		return err
 	}
-	return r.checkNoneLostBetween(last, next)
+	return x.checkNoneLostBetween(last, next)
 }
 
 // baselessKeyspaces returns the keyspaces of the saved catalog that have no data in the backup.

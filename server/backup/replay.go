@@ -168,7 +168,7 @@ func (a *account) restore(ctx context.Context, name string, m Moment) (*State, e
 	if !s.Latest || byRevision {
 		return s, nil
 	}
-	if err := a.checkNoLostChanges(s, source.chain, m); err != nil {
+	if err := a.checkNoLostChanges(ctx, s, source.chain, m); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
 
@@ -298,8 +298,8 @@ func (r *Reader) replayExactly(ctx context.Context, source keyspaceSource, m Mom
 
 // checkNoLostChanges fails if changes that m needs may be missing after s, the state at the end of
 // the chain c. They could be in a pack whose index cannot be read, or in objects that the watermark
-// shows as lost. It also sets s.Complete.
-func (a *account) checkNoLostChanges(s *State, c chain, m Moment) error {
+// or a deletion shows as lost. It also sets s.Complete.
+func (a *account) checkNoLostChanges(ctx context.Context, s *State, c chain, m Moment) error {
 	complete, lostErr := a.completeUntil(c)
 	if err := a.unreadableSince(complete.UnixMilli()); err != nil {
 		return fmt.Errorf("%w; it may have later changes, so restore what it has with --revision %d, or move it away",
@@ -309,10 +309,13 @@ func (a *account) checkNoLostChanges(s *State, c chain, m Moment) error {
 	// lostErr says that changes after the time complete are lost. That does not affect a restore to
 	// an earlier time.
 	s.Complete = complete
-	if m.Time.IsZero() || m.Time.After(complete) {
+	if !m.Time.IsZero() && !m.Time.After(complete) {
+		return nil
+	}
+	if lostErr != nil {
 		return lostErr
 	}
-	return nil
+	return a.checkReachesDeletion(ctx, records.HistoryID{Name: c.base.Name, Group: c.base.Group}, s.machine.Summary())
 }
 
 // replay loads the base of a chain, and applies its changes up to m. stopped reports that the chain

@@ -96,6 +96,8 @@ type verification struct {
 	live   map[wire.GroupID]flotilla.StateHash
 	report func(Verdict)
 	latest bool
+	// deletedAt has the revisions at which keyspaces were deleted, from the catalogs read so far.
+	deletedAt map[records.HistoryID]int64
 }
 
 func (x *verification) run(ctx context.Context) error {

@@ -8,8 +8,11 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/format/level"
 	"flotilla/internal/format/stage"
+	"flotilla/internal/host/hooks"
 	"flotilla/internal/host/steward"
+	"flotilla/internal/inside"
 	"flotilla/internal/util/syncutil"
 	"flotilla/internal/util/ticks"
 	"flotilla/raft/wire"
@@ -161,6 +164,23 @@ func (lc *Lifecycle) deleteByForce(ctx context.Context, g *catalog.Group) (warni
 func (lc *Lifecycle) beginDeletion(ctx context.Context, g *catalog.Group) error {
 	newName := steward.FreeNameFor(lc.admin.View(), g.ID, g.OwnName(), stage.DeletedSuffix(g.ID))
 	return lc.takeName(ctx, g, newName, time.Now().Unix())
+}
+
+// withLastRevisions adds the keyspace's revisions to a command that begins its deletion. Once the
+// keyspace is gone, only they show whether the bucket has lost its last uploads. A deletion must
+// also work for a keyspace that does not answer, so the command then goes without them.
+func (lc *Lifecycle) withLastRevisions(ctx context.Context, c catalog.SetAside) catalog.SetAside {
+	v := lc.admin.View()
+	awaitsBackup := c.Until != catalog.Forever && !v.Backup().IsZero()
+	if !awaitsBackup || v.Level() < level.Version11 || !lc.node.reachesMajority(c.ID) {
+		return c
+	}
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	if last, err := hooks.ReadSummary(ctx, inside.Unheld(lc.host.Group(c.ID))); err == nil {
+		c.Revision, c.AuthRevision = last.Revision, last.AuthRevision
+	}
+	return c
 }
 
 // awaitDeletion tries for a while to finish the deletion of g. If the backup does not catch up in

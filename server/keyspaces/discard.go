@@ -60,5 +60,5 @@ func (lc *Lifecycle) findDiscardable(ctx context.Context, id wire.GroupID) (cata
 func (lc *Lifecycle) discardAfterBackup(ctx context.Context, g *catalog.Group) error {
 	newName := steward.FreeNameFor(lc.admin.View(), g.ID, g.FormerName, stage.DeletedSuffix(g.ID))
 	change := catalog.SetAside{ID: g.ID, Name: g.Name, NewName: newName, Until: time.Now().Unix(), SparesKept: true}
-	return lc.admin.SetAside(ctx, change)
+	return lc.admin.SetAside(ctx, lc.withLastRevisions(ctx, change))
 }

@@ -74,6 +74,6 @@ func (lc *Lifecycle) takeName(ctx context.Context, g *catalog.Group, newName str
 	}
 	return lc.whileSealed(ctx, g, func() error {
 		change := catalog.SetAside{ID: g.ID, Name: g.Name, NewName: newName, Until: until, At: time.Now().UnixMilli()}
-		return lc.admin.SetAside(ctx, change)
+		return lc.admin.SetAside(ctx, lc.withLastRevisions(ctx, change))
 	})
 }

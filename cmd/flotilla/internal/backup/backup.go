@@ -55,7 +55,7 @@ func Command(sh *shell.Shell) *cli.Command {
 					cmdline.Text("encrypt-to", "", "public `KEY[,KEY]` of age; any of their private keys opens the backup"),
 					cmdline.Text("keep", "", "how far back a keyspace can be restored, a `DURATION` (at first: 30d)"),
 					cmdline.Text("every", "", "the longest `DURATION` between saves of a large group of kv (at first: 1h)"),
-					cmdline.Toggle("anew", "take a new base snapshot of every keyspace, for example after objects were damaged"),
+					cmdline.Toggle("anew", "take a new base snapshot of every keyspace, as after objects were damaged, or in a directory that was emptied"),
 					cmdline.Toggle("unencrypted", "turn off the backup's encryption"),
 					shell.YesFlag(),
 				)...),
@@ -450,7 +450,9 @@ func backupVerify(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		ahead := newAheadCheck(c, name)
 		err := verify(r, listing, name, live, func(v backup.Verdict) {
 			endListing()
-			tally.report(ahead.judge(c.BaseCtx, v, live[v.Group].Index))
+			if !tally.isAwaited(v) {
+				tally.report(ahead.judge(c.BaseCtx, v, live[v.Group].Index))
+			}
 		})
 		endListing()
 		if err != nil {
@@ -460,6 +462,7 @@ func backupVerify(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		for id := range live {
 			tally.checkReached(id, runningKeyspaces[id])
 		}
+		tally.checkDeletions(c, r)
 		tally.checkLags(name)
 		if err := underFormerName(name, runningKeyspaces); err != nil && tally.verdicts == 0 {
 			return err

@@ -12,6 +12,7 @@
 //	running.go          asks the cluster about the keyspaces that the backup is compared with
 //	verifyahead.go      fails a verified backup that is ahead of a running keyspace
 //	verifylag.go        says how far a verified backup is behind the running keyspaces
+//	deleted.go          fails a restore or a verification if the backup ends before a deletion
 //	listing.go          shows the progress of a long listing
 //	purge.go            removes a deleted keyspace from the backup
 //	purgechoice.go      which keyspaces of a name a purge takes, and what it advises for the rest

@@ -305,6 +305,12 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, clust
 	if err := x.checkAgainstLive(state, live, moment, shippedUpTo); err != nil {
 		return err
 	}
+	wantsEnd := state.Latest && moment.Revision == 0 && (moment.Time.IsZero() || moment.Time.After(state.Complete))
+	if clusterShips && live.Group == 0 && wantsEnd {
+		if err := x.checkAgainstDeletion(reader, state); err != nil {
+			return err
+		}
+	}
 	earlierOnPurpose := clusterShips && moment != (backup.Moment{})
 	isNewest := state.Group == x.newestCopy.Group && state.Revision >= x.newestCopy.Revision
 	nodeCannotRead := clusterShips && x.newestCopy.Life == ""

@@ -58,7 +58,7 @@ var moves = moveTable{
 	"reference/known-gaps.md#start-empty-on-a-good-volume":               "reference/known-gaps.md#start-empty-can-set-aside-an-intact-volume",
 	"reference/known-gaps.md#start-empty-with-a-time-of-day":             "reference/known-gaps.md#start-empty-can-mistake-a-list-for-one-label",
 	"reference/known-gaps.md#large-requests-at-a-new-epoch":              "reference/known-gaps.md#large-requests-can-time-out-when-the-epoch-changes",
-	"reference/known-gaps.md#a-bare-mount-point":                         "reference/known-gaps.md#the-backup-can-go-to-an-unmounted-directory",
+	"reference/known-gaps.md#a-bare-mount-point":                         "reference/backup.md#changing-the-settings",
 	"reference/known-gaps.md#a-folder-shared-with-lost-nodes":            "reference/known-gaps.md#lost-or-duplicated-nodes-can-still-write-to-the-backup",
 	"reference/known-gaps.md#restrictions-that-are-not-repeated":         "reference/recovery.md#if-the-backup-cannot-be-read",
 	"reference/known-gaps.md#only-its-replicas-know-a-link":              "reference/known-gaps.md#a-recovery-or-restore-can-miss-the-state-of-a-link",

@@ -87,14 +87,11 @@ func (r *Reader) checkTimes(
 func (r *Reader) readAhead(ctx context.Context, c chain, index wire.Index, times *timeline) error {
 	// Tell the timeline that the replay has reached index.
 	times.consumePieces(index, commandsSeen)
-	// rest has the pieces that go beyond index.
-	rest := slices.DeleteFunc(slices.Clone(c.changes), func(p piece) bool { return p.To <= index })
+	rest := piecesAfter(c.changes, index)
 	if len(rest) == 0 {
 		return nil
 	}
 
-	// The first piece may begin with commands that the replay has already applied. Skip those.
-	rest[0].after = index
 	// firstTime is the time of the first command after index.
 	var firstTime int64
 	farEnough := false

@@ -71,13 +71,7 @@ func (r *Reader) replayWithFallback(
 		// Latest says that the backup has no later state. That is so if the replay has reached the
 		// end of the target chain, and no piece lies beyond a gap after that chain.
 		s.Latest = !stopped && target.afterGap == nil && c.end.To >= target.end.To
-		for _, f := range search.faults {
-			s.Avoided = append(s.Avoided, fmt.Sprintf(
-				"keyspace %s is complete without an object that cannot be used: %v",
-				target.base.Name,
-				f,
-			))
-		}
+		s.Avoided = search.avoided()
 		if m.Time.IsZero() {
 			return s, nil
 		}
@@ -100,6 +94,15 @@ func (f *fallback) avoid(failure *pieceError) {
 	f.usable.pieces = append(others, failure.intact...)
 	f.bad = append(f.bad, failure.bad...)
 	f.faults = append(f.faults, failure)
+}
+
+// avoided returns a sentence for each fault that the search has worked around.
+func (f *fallback) avoided() (notes []string) {
+	for _, fault := range f.faults {
+		notes = append(notes, fmt.Sprintf("keyspace %s is complete without an object that cannot be used: %v",
+			f.target.base.Name, fault))
+	}
+	return notes
 }
 
 // next returns the chain that begins at the newest usable base that is not later than the moment.

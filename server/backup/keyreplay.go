@@ -99,10 +99,13 @@ func (l leg) shortenedTo(since time.Time, whole bool) (_ chain, laterBases []pie
 	return l.history.chainFrom(c.base), bases
 }
 
+// covers reports whether a base of l's history lies within l.
+func (l leg) covers(base piece) bool { return l.base.To <= base.To && base.To <= l.end.To }
+
 // stagesFrom returns the stages of l that a replay from base up to until passes through.
 func (l leg) stagesFrom(base piece, until time.Time) []chain {
 	return slices.DeleteFunc(l.history.stages(), func(c chain) bool {
-		return c.base.To < base.To || c.base.To > l.end.To || Moment{Time: until}.precedes(c.base)
+		return c.base.To < base.To || !l.covers(c.base) || Moment{Time: until}.precedes(c.base)
 	})
 }
 

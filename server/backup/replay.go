@@ -419,6 +419,16 @@ func (r *Reader) advance(
 	return s.flush()
 }
 
+// piecesAfter returns those of a chain's changes that a replay still needs when it is at index.
+func piecesAfter(changes []piece, index wire.Index) []piece {
+	rest := slices.DeleteFunc(slices.Clone(changes), func(p piece) bool { return p.To <= index })
+	if len(rest) > 0 {
+		// The first piece may begin with commands that the replay has already applied.
+		rest[0].after = index
+	}
+	return rest
+}
+
 // applySection adds the commands of one section that s does not have yet to the batch, and applies
 // the batch whenever it is full. It returns errStopReading when wanted returns false.
 func (s *State) applySection(
@@ -454,6 +464,9 @@ func (s *State) applySection(
 		last = c.Command
 		return s.addToBatch(ctx, c)
 	})
+	if err == errStopReading && last.Index != 0 {
+		s.parentHash = records.ParentHashOf(last) // The replay may be continued from here.
+	}
 	if err != nil || e.To <= have {
 		return err
 	}

@@ -42,6 +42,8 @@ type past struct {
 	live ops.DescribedKeyspace
 	// hasGroupFlag says that the command takes --group.
 	hasGroupFlag bool
+	// revisionFlag is the flag with which the command takes a revision, such as "--revision".
+	revisionFlag string
 	// takenOver is what backup.TakenOver says of the name. groups sets it.
 	takenOver []wire.GroupID
 }

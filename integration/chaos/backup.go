@@ -59,7 +59,10 @@ type checkpoint struct {
 
 // byRevision and byTime return the flag that makes "keyspace restore" restore to p.
 func (p checkpoint) byRevision() string { return "--revision=" + strconv.FormatInt(p.revision, 10) }
-func (p checkpoint) byTime() string     { return "--at=" + p.time.Format(time.RFC3339Nano) }
+
+func (p checkpoint) byTime() string {
+	return "--at=" + p.time.Truncate(time.Millisecond).Format(time.RFC3339Nano)
+}
 
 // recording is the reference against which the continuous backup is judged. The backup must be able
 // to restore a keyspace as it was at any time or revision, whatever faults the run injects. That is

@@ -62,6 +62,7 @@ var wordlessMatches = map[string]string{
 	"internal/host/steward/joiner.go try":                     "reports a member's answer once",
 	"cmd/flotilla/internal/keyspace/summary.go foldedNotes":   "prints a note that all keyspaces have once",
 	"internal/admin/status/causes/wording.go detail":          "shortens a chain of errors at its colons",
+	"cmd/flotilla/internal/backup/past.go withRevisionFlag":   "replaces a flag by the one that the running command has",
 	"internal/operator/helm/release.go await":                 "logs a reason once",
 	"server/link/compare.go notef":                            "lists a note once",
 	"server/link/compare.go sameAs":                           "compares two results of one step in one process",

@@ -243,7 +243,7 @@ func disjoint(ranges []mvccwire.KeyRange) (merged []mvccwire.KeyRange) {
 		switch {
 		case last < 0 || !merged[last].Contains(r.Key):
 			merged = append(merged, r)
-		case string(r.End) == "\x00" || (string(merged[last].End) != "\x00" && bytes.Compare(r.End, merged[last].End) > 0):
+		case string(r.End) == "\x00" || !merged[last].Contains(r.End):
 			merged[last].End = r.End
 		}
 	}

@@ -77,6 +77,9 @@ func (r *Reader) replayWithFallback(
 		}
 
 		err = r.checkTimes(ctx, history, c, s, times, m.Time)
+		if err == nil {
+			err = r.checkMillisecond(ctx, history, c, s, m.Time)
+		}
 		if err != nil && !errors.Is(err, errClock) {
 			return nil, errors.Join(err, s.Close())
 		}

@@ -11,7 +11,7 @@ import (
 
 // furthestState returns the furthest state of a keyspace that can be recovered. fault is not empty
 // if that state ends early because a piece is unusable, or if its point in time is uncertain
-// because a clock was wrong. If there is no state at all, the error wraps
+// because a clock was wrong or the time is too fine. If there is no state at all, the error wraps
 // saved.ErrUnusable.
 func (p *plan) furthestState(ctx context.Context, id wire.GroupID) (s *State, fault string, err error) {
 	source := p.keyspaces[id]
@@ -37,6 +37,8 @@ func (p *plan) furthestState(ctx context.Context, id wire.GroupID) (s *State, fa
 		return err
 	})
 	switch name := source.chain.base.Name; {
+	case err == nil && s.inexact != nil:
+		return s, s.inexact.Error(), nil
 	case errors.Is(err, errClock):
 		return s, fmt.Sprintf("keyspace %s has revision %d, which may belong to another point in time: %v",
 			name, s.Revision, err), nil

@@ -32,6 +32,8 @@ type KeyQuery struct {
 	Keys      mvccwire.KeyRange
 	// Until is zero for the end of the backup.
 	Since, Until time.Time
+	// WithPrevious asks for Entry.Previous.
+	WithPrevious bool
 }
 
 // EntryKind says what an Entry stands for.
@@ -66,6 +68,8 @@ type Entry struct {
 	Time, Revision int64
 	// Pair has only the key for a deletion, and is zero for a marker.
 	Pair mvccwire.KeyValue
+	// Previous is the pair that a change has replaced. It is zero if the key did not exist.
+	Previous mvccwire.KeyValue
 	// After is the time of the last known state before an EntryRestore or an EntryGap.
 	After int64
 	// Copied says that a change was made at another site, and that Time is when it was copied.
@@ -85,6 +89,24 @@ type KeyHistory struct {
 	// MayLackWrites says that the tenant may have made further changes by the time Complete: at
 	// another site, or before a recovery that has lost them.
 	MayLackWrites bool
+	// Missing, unless it is nil, describes the first stretch of the period whose changes are not
+	// listed, or may not be. What precedes an EntryBegin or an EntryRestore does not count, nor does
+	// the time after the backup's end.
+	Missing error
+
+	// Changes is the number of puts and deletions.
+	Changes int
+	// Existed says that a selected key existed at the end of the period, or before a marker.
+	Existed bool
+	// Longer is set if one key is selected. It is another key of the period that begins with it.
+	Longer []byte
+	// AtSince is the number of changes in the millisecond of the query's Since.
+	AtSince int
+
+	// isChangedAtUntil says that a change is listed in the millisecond of Until. beforeUntil is the
+	// revision before that millisecond.
+	isChangedAtUntil bool
+	beforeUntil      int64
 
 	entries *templist.List[Entry]
 }
@@ -98,10 +120,10 @@ func (h *KeyHistory) Close() error { return h.entries.Close() }
 // ErrOtherTenant says that a moment is one at which a name belonged to another tenant.
 var ErrOtherTenant = errors.New("the name belonged to another tenant then")
 
-// KeyHistory lists the changes that q asks for. It fails if q.Since or q.Until lies in a gap, or is
-// in doubt because of a wrong clock, and if the name belonged to a keyspace outside q.Groups in
-// between. Errors are ErrOtherTenant, and those of Restore. It is exported for flotilla's own
-// packages.
+// KeyHistory lists the changes that q asks for. It fails if q.Since or q.Until is in doubt because
+// of a wrong clock, and if the name belonged to a keyspace outside q.Groups in between. q.Since
+// includes its whole millisecond, even with Source.ExactTimes. Errors are ErrOtherTenant, and those
+// of Restore. It is exported for flotilla's own packages.
 func (r *Reader) KeyHistory(ctx context.Context, q KeyQuery) (h *KeyHistory, err error) {
 	if err := catalog.CheckKeyspaceName(q.Name); err != nil {
 		return nil, err
@@ -121,6 +143,10 @@ func (r *Reader) KeyHistory(ctx context.Context, q KeyQuery) (h *KeyHistory, err
 	})
 	if err != nil {
 		return nil, err
+	}
+	if h.isChangedAtUntil && r.mustBeExact(q.Until) {
+		inexact := &MillisecondError{Name: q.Name, At: q.Until, Before: h.beforeUntil, After: h.Revision}
+		return nil, errors.Join(inexact, h.Close())
 	}
 	return h, nil
 }
@@ -144,7 +170,7 @@ func (a *account) readKeyHistory(ctx context.Context, q KeyQuery, h *KeyHistory)
 
 	wasElsewhere := false
 	for i, l := range legs {
-		x := keyReplay{Reader: a.Reader, query: q, out: h.entries, isListing: i > 0}
+		x := keyReplay{Reader: a.Reader, query: q, out: h, isListing: i > 0}
 		marker := Entry{Kind: EntryBegin}
 		switch {
 		case i == 0:
@@ -152,6 +178,7 @@ func (a *account) readKeyHistory(ctx context.Context, q KeyQuery, h *KeyHistory)
 			marker = Entry{Kind: EntryGap, After: legs[i-1].end.Last}
 		case wasElsewhere:
 			marker = Entry{Kind: EntryTakeover}
+			h.lacks("another site took the writes of %s before %s", q.Name, formatTime(l.base.Last))
 		default:
 			marker = Entry{Kind: EntryRestore, After: legs[i-1].end.Last}
 		}
@@ -164,19 +191,59 @@ func (a *account) readKeyHistory(ctx context.Context, q KeyQuery, h *KeyHistory)
 		h.MayLackWrites = wasElsewhere || x.precedesRecovery
 		h.Group, h.Revision = l.base.Group, x.revision
 		h.Complete, h.Latest = q.Until, !stopped && l.afterGap == nil
-		if !h.Latest {
+		if stopped {
 			continue
 		}
-		// Changes after the end of the chain may be lost, or in a pack that cannot be read.
-		complete, lost := a.completeUntil(l.chain)
-		if q.Until.IsZero() || q.Until.After(complete) {
-			h.Complete = complete
-			if err := cmp.Or(lost, a.unreadableSince(complete.UnixMilli())); err != nil {
-				return fmt.Errorf("%w; --until %s lists the changes before that", err, formatTime(l.end.Last))
-			}
+		if err := a.judgeEnd(ctx, l, q.Until, h); err != nil {
+			return err
 		}
 	}
 	return nil
+}
+
+// judgeEnd is called when l is listed to its end. It sets h.Complete, and notes the changes that are
+// known to be missing between that end and until.
+func (a *account) judgeEnd(ctx context.Context, l leg, until time.Time, h *KeyHistory) error {
+	complete, lost := timeAt(l.end.Last), error(nil)
+	if l.afterGap == nil {
+		complete, lost = a.completeUntil(l.chain)
+	}
+	if !until.IsZero() && until.UnixMilli() <= complete.UnixMilli() {
+		return nil
+	}
+	h.Complete = complete
+
+	name, end := l.base.Name, formatTime(l.end.Last)
+	switch {
+	case l.afterGap != nil:
+		h.lacks("the backup of %s has a gap from revision %d at %s to %s", name, l.end.Revision, end, formatTime(l.afterGap.First))
+		return nil
+	case lost != nil:
+		h.Latest = false
+		h.lacks("the changes of %s after revision %d at %s were uploaded, but are missing", name, l.end.Revision, end)
+		return nil
+	}
+	if err := a.unreadableSince(complete.UnixMilli()); err != nil {
+		return fmt.Errorf("%w; --until %s lists the changes before that", err, end)
+	}
+	absence, err := a.absenceAtEnd(ctx, l.base.Group)
+	if absence != nil {
+		h.lacks("%s was deleted or replaced after %s, while the backup was stopped or at another location", name, end)
+	}
+	// A keyspace that was replaced has kept its last state until the next one got the name.
+	if i := slices.Index(a.histories, l.history); i >= 0 && i+1 < len(a.histories) && absence == nil {
+		if next := a.histories[i+1].ofKind(records.KindBase); len(next) > 0 && until.UnixMilli() < next[0].First {
+			h.Complete = cmp.Or(until, complete)
+		}
+	}
+	return err
+}
+
+// lacks sets h.Missing, unless an earlier stretch is missing too.
+func (h *KeyHistory) lacks(format string, args ...any) {
+	if h.Missing == nil {
+		h.Missing = fmt.Errorf(format, args...)
+	}
 }
 
 // legsOf returns the chains of the histories of one name, in the order in which they had the name.
@@ -244,12 +311,6 @@ func (a *account) chooseLegs(ctx context.Context, histories []*keyspaceHistory, 
 		return nil, err
 	}
 
-	if l := legs[0]; l.afterGap != nil && l.end.Last < q.Since.UnixMilli() {
-		return nil, fmt.Errorf("%w; give --since a time outside the gap", l.gapError())
-	}
-	if l := legs[len(legs)-1]; l.afterGap != nil && (q.Until.IsZero() || l.end.Last < q.Until.UnixMilli()) {
-		return nil, fmt.Errorf("%w; --until %s lists the changes before the gap", l.gapError(), formatTime(l.end.Last))
-	}
 	// A wrong clock may hide that a later keyspace had the name at one of the two times.
 	if err := cmp.Or(checkSuccessors(histories, legs[0].chain, q.Since), checkSuccessors(histories, legs[len(legs)-1].chain, q.Until)); err != nil {
 		return nil, err

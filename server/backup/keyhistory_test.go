@@ -19,9 +19,8 @@ import (
 	"flotilla/internal/format/mvccwire"
 )
 
-// history returns the entries that q selects of keyspace "a", a line each, and their times. Unless
-// q has groups, all may be read.
-func (c *cluster) history(q KeyQuery) (lines []string, times []time.Time, _ error) {
+// keyHistory answers q for keyspace "a". Unless q has groups, all may be read.
+func (c *cluster) keyHistory(q KeyQuery) (*KeyHistory, error) {
 	r := c.reader()
 	q.Name = "a"
 	if q.Keys.Key == nil {
@@ -30,7 +29,21 @@ func (c *cluster) history(q KeyQuery) (lines []string, times []time.Time, _ erro
 	if q.Groups == nil {
 		q.Groups, _ = r.Groups(c.t.Context(), "a")
 	}
-	h, err := r.KeyHistory(c.t.Context(), q)
+	return r.KeyHistory(c.t.Context(), q)
+}
+
+// summary returns the answer to q without its entries.
+func (c *cluster) summary(q KeyQuery) *KeyHistory {
+	c.t.Helper()
+	h, err := c.keyHistory(q)
+	check(c.t, err)
+	check(c.t, h.Close())
+	return h
+}
+
+// history returns the entries that q selects, a line each, and their times.
+func (c *cluster) history(q KeyQuery) (lines []string, times []time.Time, _ error) {
+	h, err := c.keyHistory(q)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -204,6 +217,7 @@ func TestKeyHistoryAgreesWithTheWriters(t *testing.T) {
 			l.group, l.keys = restored.Group, maps.Clone(earlier.keys)
 			l.mark(EntryRestore)
 			l.work(8)
+			l.checkChanges()
 
 			former, beforeMove := c.source.URL, len(l.steps)
 			c.moveBackup()

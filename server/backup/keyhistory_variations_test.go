@@ -23,7 +23,16 @@ func (c *cluster) expectNoHistory(q KeyQuery, want error, text string) {
 	}
 }
 
-func TestKeyHistoryMarksAGapAndRefusesATimeInIt(t *testing.T) {
+// expectIncomplete checks the entries of a history, and the reason why it lacks others.
+func (c *cluster) expectIncomplete(q KeyQuery, reason string, want ...string) {
+	c.t.Helper()
+	c.expectHistory(q, want...)
+	if h := c.summary(q); h.Missing == nil || !strings.Contains(h.Missing.Error(), reason) {
+		c.t.Errorf("got the reason %v, want %q", h.Missing, reason)
+	}
+}
+
+func TestKeyHistoryMarksAGap(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")
 		began := time.Now()
@@ -34,9 +43,9 @@ func TestKeyHistoryMarksAGapAndRefusesATimeInIt(t *testing.T) {
 		c.configure(catalog.Backup{})
 		c.putAndShip(g, "after")
 
-		c.expectHistory(KeyQuery{Since: began}, "put k=before @2", "gap", "state k=within @3", "put k=after @4")
-		c.expectNoHistory(KeyQuery{Since: within}, ErrNoMoment, "outside the gap")
-		c.expectNoHistory(KeyQuery{Since: began, Until: within}, ErrNoMoment, "before the gap")
+		c.expectIncomplete(KeyQuery{Since: began}, "has a gap", "put k=before @2", "gap", "state k=within @3", "put k=after @4")
+		c.expectIncomplete(KeyQuery{Since: within}, "has a gap", "gap", "state k=within @3", "put k=after @4")
+		c.expectIncomplete(KeyQuery{Since: began, Until: within}, "has a gap", "put k=before @2")
 	})
 }
 
@@ -51,7 +60,26 @@ func TestKeyHistoryKeepsAnIdleChainOfAReplacedKeyspace(t *testing.T) {
 		c.wait(2 * shipInterval)
 
 		c.expectHistory(KeyQuery{Since: time.Unix(1, 0)}, "begin", "gap", "state k=within @2", "restore", "state k=within @2")
-		c.expectNoHistory(KeyQuery{Since: within}, ErrNoMoment, "outside the gap")
+		c.expectIncomplete(KeyQuery{Since: within}, "has a gap", "gap", "state k=within @2", "restore", "state k=within @2")
+	})
+}
+
+func TestKeyHistoryOfAReplacedKeyspaceLacksNothing(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		c.putAndShip(g, "before")
+		c.wait(time.Minute)
+		idle := time.Now()
+		c.wait(time.Minute)
+		c.replace(c.nodes[1], "a", g)
+		c.wait(2 * shipInterval)
+
+		if h := c.summary(KeyQuery{Since: time.Unix(1, 0)}); h.Missing != nil {
+			t.Errorf("the whole history lacks something: %v", h.Missing)
+		}
+		if h := c.summary(KeyQuery{Since: time.Unix(1, 0), Until: idle}); h.Missing != nil || !h.Complete.Equal(idle) {
+			t.Errorf("the history until %v is complete up to %v: %v", idle, h.Complete, h.Missing)
+		}
 	})
 }
 
@@ -62,7 +90,7 @@ func TestKeyHistoryMarksARecovery(t *testing.T) {
 		check(t, c.write(c.nodes[1], g, put("k", "before", 0)))
 		check(t, c.write(c.nodes[1], g, mvccwire.Recover(1000, time.Now().UnixMilli())))
 		after := c.putAndShip(g, "after")
-		c.expectHistory(KeyQuery{Since: began},
+		c.expectIncomplete(KeyQuery{Since: began}, "recovered",
 			"put k=before @2", "recovery", "state k=before @2", fmt.Sprint("put k=after @", after.revision))
 	})
 }
@@ -149,7 +177,9 @@ func TestKeyHistoryListsNothingOfADamagedOrLostObject(t *testing.T) {
 		c.expectNoHistory(all, ErrDamaged, "")
 
 		c.remove(changes[1])
-		c.expectNoHistory(all, ErrNoMoment, "before the gap")
+		if h := c.summary(all); h.Missing == nil || h.Latest {
+			t.Errorf("got %+v, want a history that ends at a gap", h)
+		}
 	})
 }
 

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -9,7 +10,6 @@ import (
 
 	"flotilla/internal/format/linkwire"
 	"flotilla/internal/format/mvccwire"
-	"flotilla/internal/sys/templist"
 	"flotilla/mvcc"
 	"flotilla/server/backup/internal/records"
 )
@@ -22,7 +22,7 @@ import (
 type keyReplay struct {
 	*Reader
 	query KeyQuery
-	out   *templist.List[Entry]
+	out   *KeyHistory
 
 	state *State
 	// isListing says that the replay has reached query.Since. revision is the last whose events
@@ -65,6 +65,9 @@ func (x *keyReplay) run(ctx context.Context, l leg, marker Entry) (stopped bool,
 		if err := x.prepareFor(next); err != nil {
 			return false, err
 		}
+		if next.Time == x.query.Until.UnixMilli() && x.out.beforeUntil == 0 {
+			x.out.beforeUntil = x.revision
+		}
 		// Go on from each base, so that the temporary store does not grow with the whole history.
 		if n := countBefore(laterBases, next); n > 0 {
 			base := laterBases[n-1]
@@ -80,7 +83,7 @@ func (x *keyReplay) run(ctx context.Context, l leg, marker Entry) (stopped bool,
 		err = x.listEvents()
 	}
 	if err == nil {
-		err = x.checkBounds(ctx, c, times)
+		err = errors.Join(x.lookAtKeys(), x.checkBounds(ctx, c, times))
 	}
 	x.takesNoWrites, x.precedesRecovery = x.state.TakesNoWrites(), times.precedesRecovery
 	return stopped, err
@@ -149,10 +152,7 @@ func (x *keyReplay) listEvents() error {
 		return nil
 	}
 
-	q := mvcc.SliceQuery{
-		MaxBytes: maxBatchBytes,
-		Wants:    func(key []byte, _ bool) (event, prev bool) { return x.query.Keys.Contains(key), false },
-	}
+	q := mvcc.SliceQuery{MaxBytes: maxBatchBytes, Wants: x.wants}
 	for x.revision < s.Revision {
 		q.From = x.revision + 1
 		slice, err := s.machine.Slice(q)
@@ -161,6 +161,8 @@ func (x *keyReplay) listEvents() error {
 		}
 		if slice.Compacted != 0 {
 			x.revision = s.Revision
+			x.out.lacks("%s was recovered or promoted at %s, which may have lost writes",
+				x.query.Name, formatTime(s.Time.UnixMilli()))
 			return x.listMarker(Entry{Kind: EntryRecovery})
 		}
 		for _, e := range slice.Events {
@@ -177,6 +179,35 @@ func (x *keyReplay) listEvents() error {
 	return nil
 }
 
+// wants selects the events of the query. It also notes a longer key that has changed.
+func (x *keyReplay) wants(key []byte, _ bool) (event, prev bool) {
+	if keys := x.query.Keys; x.seeksLongerKey() && len(key) > len(keys.Key) && bytes.HasPrefix(key, keys.Key) {
+		x.out.Longer = bytes.Clone(key)
+	}
+	return x.query.Keys.Contains(key), x.query.WithPrevious
+}
+
+func (x *keyReplay) seeksLongerKey() bool { return len(x.query.Keys.End) == 0 && x.out.Longer == nil }
+
+// lookAtKeys notes whether the present state has a selected key, and a longer one.
+func (x *keyReplay) lookAtKeys() error {
+	keys := x.query.Keys
+	selected, err := x.state.firstKey(keys)
+	x.out.Existed = x.out.Existed || selected != nil
+	if err == nil && x.seeksLongerKey() {
+		x.out.Longer, err = x.state.firstKey(mvccwire.PrefixRange(keys.Key).After(keys.Key))
+	}
+	return err
+}
+
+// firstKey returns the first key of s in a range, or nil.
+func (s *State) firstKey(keys mvccwire.KeyRange) ([]byte, error) {
+	for pair, err := range s.Pairs(keys) {
+		return pair.Key, err
+	}
+	return nil, nil
+}
+
 func (x *keyReplay) listEvent(e mvcc.Event) error {
 	pair, err := mvccwire.ReadKeyValue(e.KV)
 	if err != nil {
@@ -188,18 +219,32 @@ func (x *keyReplay) listEvent(e mvcc.Event) error {
 	if e.Deleted {
 		entry.Kind = EntryDelete
 	}
-	return x.out.Add(entry)
+	if e.Prev != nil {
+		entry.Previous, err = mvccwire.ReadKeyValue(e.Prev)
+		if err != nil {
+			return err
+		}
+	}
+
+	x.out.Changes++
+	if entry.Time == x.query.Since.UnixMilli() {
+		x.out.AtSince++
+	}
+	if entry.Time == x.query.Until.UnixMilli() {
+		x.out.isChangedAtUntil = true
+	}
+	return x.out.entries.Add(entry)
 }
 
 // listMarker lists a marker at the present state, and the selected keys as they stand.
 func (x *keyReplay) listMarker(marker Entry) error {
 	marker.Time, marker.Revision = x.state.Time.UnixMilli(), x.state.Revision
-	if err := x.out.Add(marker); err != nil {
+	if err := x.out.entries.Add(marker); err != nil {
 		return err
 	}
 	for pair, err := range x.state.Pairs(x.query.Keys) {
 		if err == nil {
-			err = x.out.Add(Entry{Kind: EntryState, Time: marker.Time, Revision: pair.ModRevision, Pair: pair})
+			err = x.out.entries.Add(Entry{Kind: EntryState, Time: marker.Time, Revision: pair.ModRevision, Pair: pair})
 		}
 		if err != nil {
 			return err

@@ -49,6 +49,9 @@ type Source struct {
 	// Life selects one history of the cluster, if the bucket has several. It is the id of a Life, a
 	// prefix of that id, or LatestLife. It may be empty if there is only one.
 	Life string
+	// ExactTimes refuses a time that is finer than a millisecond, if the keyspace was written in that
+	// millisecond. Without it, a time includes all writes of its millisecond.
+	ExactTimes bool
 }
 
 // Reader reads the backup of one cluster, and only Purge changes it. It needs no running cluster.
@@ -74,6 +77,7 @@ type Reader struct {
 	identities []age.Identity
 	tempDir    string
 	url        string
+	exactTimes bool
 	// packs has the sections of the packs that were listed last, by key. unreadable has an error
 	// for each pack whose index is damaged, belongs to another cluster, or cannot be downloaded.
 	// spool, unless nil, caches whole packs in a temporary file.
@@ -114,7 +118,7 @@ func (r *Reader) SetThorough(on bool) { r.isThorough = on }
 
 // Open finds a cluster's backup. The Reader must be closed.
 func Open(ctx context.Context, s Source) (_ *Reader, err error) {
-	r := &Reader{tempDir: s.TempDir, url: s.URL, tails: &packTails{dir: s.TempDir}}
+	r := &Reader{tempDir: s.TempDir, url: s.URL, exactTimes: s.ExactTimes, tails: &packTails{dir: s.TempDir}}
 	for _, file := range s.IdentityFiles {
 		identities, err := readIdentities(file)
 		if err != nil {
@@ -160,6 +164,7 @@ func (r *Reader) Twin() *Reader {
 		identities: r.identities,
 		tempDir:    r.tempDir,
 		url:        r.url,
+		exactTimes: r.exactTimes,
 		packs:      r.packs, // The map is replaced, and never changed, once it is filled.
 		tails:      r.tails,
 

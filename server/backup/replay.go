@@ -89,6 +89,10 @@ type State struct {
 	timesFall bool
 	// precedesRecovery is the result of PrecedesRecovery.
 	precedesRecovery bool
+	// beforeMillisecond is the revision before the commands that share the millisecond of a time
+	// which must be exact, or 0. inexact, unless it is nil, says that the time selects no one state.
+	beforeMillisecond int64
+	inexact           *MillisecondError
 }
 
 // WriteTo writes the state as a stream of package internal/format/state, which
@@ -125,7 +129,7 @@ func (s *State) Close() error {
 // Restore rebuilds the keyspace with the given name as it was at the moment m. It verifies all data
 // that it uses. If an object cannot be used, it tries other chains that lead to the same state. It
 // fails if m is a time, and a wrong clock makes it uncertain which state that time means. Errors
-// are ErrNoMoment, *ObjectError, ErrScratch, and those of the bucket.
+// are ErrNoMoment, *ObjectError, *MillisecondError, ErrScratch, and those of the bucket.
 func (r *Reader) Restore(ctx context.Context, name string, m Moment) (*State, error) {
 	return r.RestoreNamesake(ctx, name, 0, m)
 }
@@ -144,6 +148,9 @@ func (r *Reader) RestoreNamesake(ctx context.Context, name string, group wire.Gr
 	})
 	if resumed, ok := errors.AsType[*resumedError](err); ok && group != 0 {
 		return r.RestoreNamesake(ctx, resumed.as, group, m)
+	}
+	if err == nil && s.inexact != nil {
+		return nil, errors.Join(s.inexact, s.Close())
 	}
 	return s, err
 }
@@ -352,6 +359,9 @@ func (r *Reader) replay(
 		stopped = stop && next.Index > minIndex
 		if !stopped && !m.Time.IsZero() {
 			times.addCommand(next)
+		}
+		if next.Time == m.Time.UnixMilli() && r.mustBeExact(m.Time) {
+			return true, s.noteMillisecond()
 		}
 		return !stopped, nil
 	})

@@ -353,7 +353,7 @@ func (p *pair) restoreMoments() {
 			"restore",
 			m.tenant,
 			"--at",
-			m.time.UTC().Format(time.RFC3339Nano),
+			m.time.UTC().Truncate(time.Millisecond).Format(time.RFC3339Nano),
 			"--as",
 			m.site.keyspace,
 		)

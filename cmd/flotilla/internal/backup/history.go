@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/urfave/cli/v2"
-	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/escape"
@@ -34,7 +33,8 @@ func pastCommands(sh *shell.Shell) []*cli.Command {
 			Usage:     "list each change of KEY with its time, revision and value, also across compactions",
 			Flags: sourceFlags(from, etcdclient.PrefixFlag(),
 				cmdline.Text("since", "", "the `TIME` at which to begin, like 2026-03-01T12:00:00Z or '1 day ago'"),
-				cmdline.Text("until", "", "the `TIME` at which to end (default: the end of the backup)"),
+				cmdline.Text("until", "", "the `TIME` at which to end (default: now)"),
+				cmdline.Text("values", valuesShort, "`HOW` the text shows values: short, whole, or diff for what each change has altered"),
 				group()),
 			Action: sh.Action(backupHistory),
 		},
@@ -50,6 +50,8 @@ func pastCommands(sh *shell.Shell) []*cli.Command {
 
 func backupHistory(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	q := backup.KeyQuery{Keys: etcdclient.ReadKeys(s, 1), Since: readTime(s, "since"), Until: readTime(s, "until")}
+	values := s.OneOf("values", valuesShort, valuesWhole, valuesDiff)
+	q.WithPrevious = values == valuesDiff
 	if !s.Given("since") {
 		s.Refuse("give --since TIME, such as --since '1 day ago'")
 	} else if !q.Until.IsZero() && q.Until.Before(q.Since) {
@@ -78,25 +80,35 @@ func backupHistory(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 			return err
 		}
 		defer h.Close()
-
-		reach := h.Complete
-		if h.Latest {
-			reach, err = shipped.complete(h.Group, h.Revision, reach)
-			if err != nil {
-				return err
-			}
-		}
-		if limit := cmp.Or(q.Until, time.Now()); reach.After(limit) {
-			reach = limit
-		}
-		if reach.Before(q.Since) {
-			return x.endsEarly(reach, "give --since an earlier time")
-		}
-		if x.isOwn && x.group == 0 && x.live.Group != 0 && x.live.Group != h.Group && h.Latest && !reach.Equal(q.Until) {
-			sh.PrintNotes([]string{x.name + " was restored after the end of this list, and the backup has no base of the result yet"})
-		}
-		return x.stream(func(out io.Writer) error { return printHistory(x.BaseCtx, out, x.Mode, h, reach) })
+		return x.showHistory(q, h, historyFormat{x.Mode, values}, shipped)
 	})
+}
+
+// showHistory prints h, and then fails if it may lack a change that q asks for.
+func (x *past) showHistory(q backup.KeyQuery, h *backup.KeyHistory, format historyFormat, shipped shipping) error {
+	end, lost := x.endOf(h, q.Until, shipped)
+	if end.reach.Before(q.Since.Truncate(time.Millisecond)) {
+		switch {
+		case lost != nil:
+			return lost
+		case h.Missing != nil:
+			return x.checkComplete(h, end)
+		}
+		return x.endsEarly(end.reach, "give --since an earlier time")
+	}
+	if err := x.stream(func(out io.Writer) error { return format.printHistory(x.BaseCtx, out, h, end.reach) }); err != nil {
+		return err
+	}
+
+	notes := historyNotes(q, h)
+	if end.isUnconfirmed {
+		notes = append(notes, "the list ends with this backup, at "+formatTime(end.reach)+"; no cluster has said what came later")
+	}
+	if end.isEarly && q.Until.IsZero() && x.isOwn && x.group == 0 && x.live.Group != 0 && x.live.Group != h.Group {
+		notes = append(notes, x.name+" was restored after the end of this list, and the backup has no base of the result yet")
+	}
+	x.sh.PrintNotes(notes)
+	return cmp.Or(lost, x.checkComplete(h, end))
 }
 
 // stream calls write with a buffer in front of stdout, for output of any length.
@@ -127,99 +139,6 @@ func printLine(out io.Writer, mode string, v any, text func() string) error {
 	return err
 }
 
-func formatTime(t time.Time) string { return t.UTC().Format(TimeLayout) }
-
-// changeJSON is the JSON form of a change, or of a key that follows a marker.
-type changeJSON struct {
-	Type backup.EntryKind `json:"type"`
-	Time string           `json:"time"`
-	etcdclient.PairJSON
-	Copied bool `json:"copied,omitempty"`
-}
-
-// markerJSON is the JSON form of a marker, and of the last line, whose type is "end".
-type markerJSON struct {
-	Type     backup.EntryKind `json:"type"`
-	Time     string           `json:"time"`
-	Revision int64            `json:"revision"`
-	After    string           `json:"after,omitempty"`
-	// MayLackWrites is set only in the last line.
-	MayLackWrites bool `json:"may_lack_writes,omitempty"`
-}
-
-// printHistory prints the entries of h, and then that they are complete up to reach.
-func printHistory(ctx context.Context, out io.Writer, mode string, h *backup.KeyHistory, reach time.Time) error {
-	for e, err := range h.All() {
-		err = errors.Join(err, ctx.Err())
-		if err == nil {
-			err = printEntry(out, mode, e)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	end := markerJSON{Type: "end", Time: formatTime(reach), Revision: h.Revision, MayLackWrites: h.MayLackWrites}
-	return printLine(out, mode, end, func() string {
-		if end.MayLackWrites {
-			return fmt.Sprintf("%s  revision %d: the list ends here; by this time there may have been further writes, at another site or lost in a recovery",
-				end.Time, end.Revision)
-		}
-		return fmt.Sprintf("%s  revision %d: the list is complete up to this time", end.Time, end.Revision)
-	})
-}
-
-func printEntry(out io.Writer, mode string, e backup.Entry) error {
-	at := formatTime(time.UnixMilli(e.Time))
-	if e.Pair.Key != nil {
-		return printLine(out, mode, changeJSON{e.Kind, at, pairAsJSON(e.Pair), e.Copied}, func() string {
-			if e.Copied {
-				at = "copied " + at
-			}
-			switch e.Kind {
-			case backup.EntryDelete:
-				return fmt.Sprintf("%s  revision %d: delete %s", at, e.Revision, escape.Bytes(e.Pair.Key))
-			case backup.EntryState:
-				return "    " + describePair(e.Pair)
-			}
-			return fmt.Sprintf("%s  revision %d: put %s", at, e.Revision, describePair(e.Pair))
-		})
-	}
-
-	marker := markerJSON{Type: e.Kind, Time: at, Revision: e.Revision}
-	if e.After != 0 {
-		marker.After = formatTime(time.UnixMilli(e.After))
-	}
-	return printLine(out, mode, marker, func() string {
-		what := map[backup.EntryKind]string{
-			backup.EntryBegin:    "the backup of this keyspace begins here",
-			backup.EntryRestore:  "the keyspace was restored, and the backup lacks any changes since " + marker.After,
-			backup.EntryTakeover: "the keyspace was replaced after another site had taken the writes, which are not listed",
-			backup.EntryGap:      "the backup lacks the changes since " + marker.After,
-			backup.EntryRecovery: "the keyspace was recovered or promoted, and may have lost writes",
-		}[e.Kind]
-		return fmt.Sprintf("%s  revision %d: %s; of the selected keys, only those indented below exist", at, e.Revision, what)
-	})
-}
-
-// describePair returns "KEY = VALUE", with the lease if there is one.
-func describePair(p mvccwire.KeyValue) string {
-	return escape.Bytes(p.Key) + describeLease(p.Lease) + " = " + escape.Bytes(p.Value)
-}
-
-func describeLease(id int64) string {
-	if id == 0 {
-		return ""
-	}
-	return fmt.Sprintf(" (lease %s)", etcdclient.LeaseID(id))
-}
-
-func pairAsJSON(p mvccwire.KeyValue) etcdclient.PairJSON {
-	return etcdclient.PairAsJSON(&mvccpb.KeyValue{
-		Key: p.Key, Value: p.Value, Lease: p.Lease,
-		CreateRevision: p.CreateRevision, ModRevision: p.ModRevision, Version: p.Version,
-	})
-}
-
 func backupGet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	keys, moment := etcdclient.ReadKeys(s, 1), readRequiredMoment(s)
 	if keys.End != nil && s.Text("output") == "raw" {
@@ -227,6 +146,7 @@ func backupGet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error 
 	}
 
 	return withPast(ctx, sh, s, func(x *past) error {
+		x.revisionFlag = "--revision"
 		state, err := x.stateAt(moment)
 		if err != nil {
 			return err
@@ -253,10 +173,11 @@ func backupGet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error 
 }
 
 func (x *past) printPairs(out io.Writer, state *backup.State, keys mvccwire.KeyRange) error {
+	whole := historyFormat{values: valuesWhole}
 	for pair, err := range state.Pairs(keys) {
 		err = errors.Join(err, x.BaseCtx.Err())
 		if err == nil {
-			err = printLine(out, x.Mode, pairAsJSON(pair), func() string { return describePair(pair) })
+			err = printLine(out, x.Mode, pairAsJSON(pair), func() string { return whole.describePair(pair) })
 		}
 		if err != nil {
 			return err

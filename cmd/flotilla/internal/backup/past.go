@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -38,11 +39,15 @@ type past struct {
 	group wire.GroupID
 	// isOwn says that reader reads what the cluster uploads to.
 	isOwn bool
+	// isPresentLife says that reader reads the cluster's present life, so that a group's id means the
+	// same in both. With --from that may be a copy of the backup, or a former location.
+	isPresentLife bool
 	// live describes the keyspace that has the name now. Its Group is 0 if there is none.
 	live ops.DescribedKeyspace
 	// hasGroupFlag says that the command takes --group.
 	hasGroupFlag bool
-	// revisionFlag is the flag with which the command takes a revision, such as "--revision".
+	// revisionFlag is the flag with which the command takes a revision, such as "--revision". It is
+	// empty if the command takes none.
 	revisionFlag string
 	// takenOver is what backup.TakenOver says of the name. groups sets it.
 	takenOver []wire.GroupID
@@ -109,6 +114,7 @@ func (x *past) open(ctx context.Context, source backup.Source, fn func(*past) er
 	stop := shell.SurviveBrokenPipes()
 	defer stop()
 	x.isOwn = isOwnBackup(x.Connection, x.reader, source)
+	x.isPresentLife = x.isOwn || (x.Client != nil && isOwnBackup(x.Connection, x.reader, backup.Source{Life: x.reader.Life()}))
 	return fn(x)
 }
 
@@ -122,7 +128,12 @@ func (x *past) read(fn func(context.Context) error) error {
 	x.reader.SetProgress(counter)
 	defer x.reader.SetProgress(nil)
 
-	err := fn(ctx)
+	return withRevisionFlag(x.classify(fn(ctx)), x.revisionFlag)
+}
+
+// classify gives an error of the backup its exit code and its hint.
+func (x *past) classify(err error) error {
+	err = classifyInexactTime(err, x.revisionFlag)
 	if errors.Is(err, backup.ErrOtherTenant) {
 		hint := "only the present tenant's keys are read; 'flotilla backup list " + x.name + " -o json' shows each group's times"
 		if x.hasGroupFlag {
@@ -137,6 +148,27 @@ func (x *past) read(fn func(context.Context) error) error {
 	}
 	return classifyBackupError(err)
 }
+
+// withRevisionFlag returns err, which has its exit code, with flag in the place of --revision.
+// Package backup words its advice for the restores, which all have that flag.
+func withRevisionFlag(err error, flag string) error {
+	if err == nil || flag == "" || !exit.HasCause[*exit.Error](err) {
+		return err
+	}
+	e := *exit.Classify(err)
+	e.Err = &rewordedError{e.Err, strings.ReplaceAll(e.Err.Error(), " --revision ", " "+flag+" ")}
+	return &e
+}
+
+// rewordedError is an error with another text.
+type rewordedError struct {
+	cause error
+	text  string
+}
+
+func (e *rewordedError) Error() string { return e.text }
+
+func (e *rewordedError) Unwrap() error { return e.cause }
 
 // readCounter shows how much of the backup has been read. It is safe for concurrent use, because
 // the reader decodes several objects at a time.
@@ -217,7 +249,7 @@ type shipping struct {
 // awaitShipping asks for the live keyspace's revision, and waits a limited time until the backup
 // has that. It does not wait if the backup seems to have passed m.
 func (x *past) awaitShipping(m backup.Moment) (s shipping) {
-	if !x.isOwn || x.live.Group == 0 {
+	if !x.isPresentLife || x.live.Group == 0 {
 		return s
 	}
 	bar := x.sh.Progress()
@@ -226,7 +258,7 @@ func (x *past) awaitShipping(m backup.Moment) (s shipping) {
 
 	for began := time.Now(); ; {
 		asked := time.Now()
-		s.status = x.running()[x.live.Group]
+		s.status = runningKeyspaces(x.Connection, x.name)[x.live.Group]
 		if s.at.IsZero() && serving.HasLeader(s.status.State) && s.status.Measured {
 			s.revision, s.at = s.status.Revision, asked
 		}
@@ -250,6 +282,12 @@ func (s shipping) isWorthWaiting(m backup.Moment) bool {
 	}
 }
 
+// isAllIn reports whether a backup that ends at a revision of a group has all that the live keyspace
+// had at the time s.at.
+func (s shipping) isAllIn(group wire.GroupID, revision int64) bool {
+	return group == s.status.Group && !s.at.IsZero() && revision >= s.revision
+}
+
 // complete returns the time up to which a group has had no change after revision, at which its
 // backup ends. recorded is that time as the backup itself shows it.
 //
@@ -262,7 +300,7 @@ func (s shipping) complete(group wire.GroupID, revision int64, recorded time.Tim
 	if err := missingObjects(s.status, revision); err != nil {
 		return recorded, exit.New(exit.Corrupt, err, "'flotilla backup verify' shows what is intact")
 	}
-	if revision >= s.revision && s.at.After(recorded) {
+	if s.isAllIn(group, revision) && s.at.After(recorded) {
 		return s.at, nil
 	}
 	return recorded, nil
@@ -277,7 +315,10 @@ func (x *past) endsEarly(complete time.Time, next string) error {
 
 // stateAt rebuilds the tenant's keyspace as it was at m, which must not be zero.
 func (x *past) stateAt(m backup.Moment) (state *backup.State, err error) {
-	shipped := x.awaitShipping(m)
+	var shipped shipping
+	if x.isOwn {
+		shipped = x.awaitShipping(m)
+	}
 	err = x.read(func(ctx context.Context) error {
 		own, err := x.groups(ctx)
 		if err != nil {
@@ -312,7 +353,7 @@ func (x *past) checkState(ctx context.Context, state *backup.State, m backup.Mom
 	}
 	complete, err := shipped.complete(state.Group, state.Revision, state.Complete)
 	if err == nil && m.Time.Truncate(time.Millisecond).After(complete) {
-		err = x.endsEarly(complete, fmt.Sprintf("--revision %d gives its last state", state.Revision))
+		err = x.endsEarly(complete, fmt.Sprintf("%s %d gives its last state", x.revisionFlag, state.Revision))
 	}
 	return err
 }
@@ -328,17 +369,18 @@ func (x *past) checkTimesAreKnown(ctx context.Context, state *backup.State, ship
 		return exit.New(exit.Precondition,
 			fmt.Errorf("%w: at that time the writes of %s may have gone to another site", backup.ErrNoMoment, x.name),
 			"find the revision with 'flotilla backup history' in the backup of the site that took the writes then, "+
-				"and give it with --revision, and that backup with --from")
+				"and give it with "+x.revisionFlag+", and that backup with --from")
 	case err != nil:
 		// err is left out, because it advises the revision before the damage, and not this one.
 		return exit.New(exit.Precondition,
 			fmt.Errorf("%w: the last state of %s cannot be read, which would show whether another site has taken over",
 				backup.ErrNoMoment, x.name),
-			fmt.Sprintf("if none has, give --revision %d; 'flotilla backup verify' shows what is intact", state.Revision))
+			fmt.Sprintf("if none has, give %s %d; 'flotilla backup verify' shows what is intact", x.revisionFlag, state.Revision))
 	case state.PrecedesRecovery():
 		return exit.New(exit.Precondition,
 			fmt.Errorf("%w: a recovery of %s follows that time, and may have lost earlier writes", backup.ErrNoMoment, x.name),
-			fmt.Sprintf("--revision %d gives what the backup has; 'flotilla backup history' shows the changes around it", state.Revision))
+			fmt.Sprintf("%s %d gives what the backup has; 'flotilla backup history' shows the changes around it",
+				x.revisionFlag, state.Revision))
 	}
 	return nil
 }

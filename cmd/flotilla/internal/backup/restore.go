@@ -54,10 +54,6 @@ func RestoreCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
-// TimeLayout formats a time in the backup. It includes milliseconds, so that passing a printed time
-// to --at selects the same state.
-const TimeLayout = "2006-01-02T15:04:05.000Z07:00"
-
 // readMoment returns the point to restore to, from --at or --revision. The zero Moment means the
 // latest state.
 func readMoment(s *cmdline.Settings) (m backup.Moment) {
@@ -67,23 +63,6 @@ func readMoment(s *cmdline.Settings) (m backup.Moment) {
 		s.Refuse("give --at or --revision, not both")
 	}
 	return m
-}
-
-// readTime returns the value of a flag that names a past time, or the zero time without one.
-func readTime(s *cmdline.Settings, flag string) time.Time {
-	if !s.Given(flag) {
-		return time.Time{}
-	}
-	at, ok := textutil.ParseTime(s.Text(flag), time.Now())
-	switch {
-	case !ok || at.IsZero():
-		s.Refuse("--%s %.60q: it must be a time like 2026-03-01T12:00:00Z, '2026-03-01 12:00 +0100', @1772366400, '10 minutes ago' or '1 day ago'",
-			flag, s.Text(flag))
-	case at.After(time.Now()):
-		s.Refuse("--%s %s is in the future: this machine's clock says %s",
-			flag, at.Format(time.RFC3339), time.Now().In(at.Location()).Format(time.RFC3339))
-	}
-	return at
 }
 
 // restoreResult is the JSON form of keyspace restore.
@@ -290,7 +269,7 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, clust
 	state, err := reader.RestoreNamesake(ctx, x.name, x.group, moment)
 	endListing()
 	if err != nil {
-		return suggestOtherLives(x.BaseCtx, reader, x.name, err)
+		return suggestOtherLives(x.BaseCtx, reader, x.name, classifyInexactTime(err, "--revision"))
 	}
 	defer state.Close()
 	// The user wants the latest state, and that is of a keyspace that was never written to.

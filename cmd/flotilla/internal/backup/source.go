@@ -108,6 +108,7 @@ func readLocation(s *cmdline.Settings) bucket.Location {
 func readSource(s *cmdline.Settings) backup.Source {
 	source := ReadOwnSource(s)
 	source.Cluster, source.Life = s.Text("cluster-id"), s.Text("life")
+	source.ExactTimes = true
 	return source
 }
 

@@ -115,7 +115,7 @@ func (x *undoer) run() error {
 			fmt.Errorf("keyspace %s had no such key at revision %d, and has none now: nothing was changed", x.name, savedRevision),
 			"check the key and the moment; without --prefix, only that exact key is selected")
 	}
-	if err := x.stream(func(out io.Writer) error { return x.printDifferences(out, plan) }); errors.Is(err, syscall.EPIPE) {
+	if err := x.stream(func(out io.Writer) error { return x.printDifferences(out, plan.Differences()) }); errors.Is(err, syscall.EPIPE) {
 		return exit.New(exit.Precondition, errors.New("the output was closed before the end of the difference: nothing was changed"),
 			"let the reader take all of it, or write it to a file")
 	} else if err != nil {

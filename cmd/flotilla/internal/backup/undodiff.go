@@ -4,18 +4,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"unicode/utf8"
+	"iter"
 
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/etcdclient"
 	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/operator/undo"
-	"flotilla/internal/util/phrase"
 )
-
-// shownValueBytes is how much of a value the text of a difference shows. JSON has all of it.
-const shownValueBytes = 200
 
 // differenceJSON is the JSON form of a difference. Then or Now is nil if the key did not exist.
 type differenceJSON struct {
@@ -40,8 +36,8 @@ func versionAsJSON(p mvccwire.KeyValue) *versionJSON {
 	return &versionJSON{protocol.AsText(p.Value), protocol.EncodingOf(p.Value), p.ModRevision, etcdclient.LeaseID(p.Lease).String()}
 }
 
-func (x *undoer) printDifferences(out io.Writer, plan *undo.Plan) error {
-	for d, err := range plan.Differences() {
+func (x *undoer) printDifferences(out io.Writer, differences iter.Seq2[undo.Difference, error]) error {
+	for d, err := range differences {
 		err = errors.Join(err, x.BaseCtx.Err())
 		if err == nil {
 			line := differenceJSON{d.Action, etcdclient.KeyAsJSON(d.Key), versionAsJSON(d.Then), versionAsJSON(d.Now)}
@@ -55,44 +51,5 @@ func (x *undoer) printDifferences(out io.Writer, plan *undo.Plan) error {
 }
 
 func describeDifference(d undo.Difference) string {
-	from := firstShown(d.Then.Value, d.Now.Value)
-	return fmt.Sprintf("%-8s  %s%s%s", d.Action, escape.Bytes(d.Key), describeVersion("then", d.Then, from), describeVersion("now", d.Now, from))
-}
-
-// firstShown returns the offset from which two values are shown, so that the first byte in which
-// they differ is visible.
-func firstShown(a, b []byte) int {
-	same := 0
-	for same < min(len(a), len(b)) && a[same] == b[same] {
-		same++
-	}
-	if same < shownValueBytes/2 || max(len(a), len(b)) <= shownValueBytes {
-		return 0
-	}
-	from := same - shownValueBytes/4
-	for i := 1; i < utf8.UTFMax && !utf8.RuneStart(a[from]); i++ {
-		from--
-	}
-	return from
-}
-
-// describeVersion returns an indented line with the value of p from an offset on, or "" if the key
-// did not exist.
-func describeVersion(when string, p mvccwire.KeyValue, from int) string {
-	if p.ModRevision == 0 {
-		return ""
-	}
-	// The precision counts characters, so none is cut in half.
-	shown := fmt.Appendf(nil, "%.*s", shownValueBytes, p.Value[from:])
-	value := escape.Bytes(shown)
-	if from > 0 {
-		value = "..." + value
-	}
-	if from+len(shown) < len(p.Value) {
-		value += "..."
-	}
-	if len(shown) < len(p.Value) {
-		value += " (" + phrase.Size(int64(len(p.Value))) + ")"
-	}
-	return fmt.Sprintf("\n    %s%s: %s", when, describeLease(p.Lease), value)
+	return fmt.Sprintf("%-8s  %s%s", d.Action, escape.Bytes(d.Key), describeVersions(version{"then", d.Then}, version{"now", d.Now}))
 }

@@ -1,8 +1,8 @@
 package undo
 
 import (
-	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 
@@ -22,22 +22,17 @@ type Progress struct {
 
 // ConflictError says that a key has changed since it was compared. The transaction with that key
 // has changed nothing.
-type ConflictError struct {
-	// Key is nil if it could not be found out.
-	Key []byte
-}
+type ConflictError struct{ Key []byte }
 
 // Error names the key.
 func (e *ConflictError) Error() string {
-	if e.Key == nil {
-		return "a key has changed since the difference was read"
-	}
 	return fmt.Sprintf("the key %.200q has changed since the difference was read", e.Key)
 }
 
 // Transactions returns how many transactions Apply needs.
-func (p *Plan) Transactions(l Limits) (n int, _ error) {
-	for _, err := range p.transactions(l) {
+func (p *Plan) Transactions() (int, error) {
+	n := len(p.objects)
+	for _, err := range p.plainBatches() {
 		if err != nil {
 			return 0, err
 		}
@@ -46,92 +41,123 @@ func (p *Plan) Transactions(l Limits) (n int, _ error) {
 	return n, nil
 }
 
-// Apply writes the plan, and calls report after each transaction. It stops at the first one that
-// fails, with a *ConflictError or the error of live. done covers those before it.
-func (p *Plan) Apply(ctx context.Context, live Keyspace, l Limits, report func(Progress)) (done Progress, _ error) {
-	for txn, err := range p.transactions(l) {
-		if err != nil {
-			return done, err
+// Apply writes the plan, and calls report after each transaction. It must be called only once.
+//
+// A key that has changed since the comparison is never written. If the request was for a change, or
+// only for missing keys, Apply goes on without it, and adds it to Late. Otherwise the moment can no
+// longer be reached, and it stops with a *ConflictError. Any error of live stops it too. done
+// covers the transactions before that.
+func (p *Plan) Apply(ctx context.Context, live Keyspace, report func(Progress)) (done Progress, _ error) {
+	for _, batches := range []iter.Seq2[[]Difference, error]{p.plainBatches(), p.objectBatches()} {
+		for batch, err := range batches {
+			if err == nil {
+				err = p.write(ctx, live, batch, &done)
+			}
+			if err != nil {
+				return done, err
+			}
+			report(done)
 		}
-		r, err := live.Txn(ctx, txn)
-		if err != nil {
-			return done, err
-		}
-		if !r.Succeeded {
-			return done, &ConflictError{Key: findChanged(ctx, live, txn.Compare)}
-		}
-		done = Progress{done.Keys + len(txn.Success), done.Transactions + 1, r.GetHeader().GetRevision()}
-		report(done)
 	}
 	return done, nil
 }
 
-// transactions divides the writes into transactions within l. A write that exceeds l by itself gets
-// one of its own, which the keyspace may still accept.
-func (p *Plan) transactions(l Limits) iter.Seq2[*pb.TxnRequest, error] {
-	return func(yield func(*pb.TxnRequest, error) bool) {
-		txn, size := &pb.TxnRequest{}, 0
+// write writes those keys of batch that have not changed, in one transaction, and adds it to done.
+func (p *Plan) write(ctx context.Context, live Keyspace, batch []Difference, done *Progress) error {
+	for len(batch) > 0 {
+		r, err := live.Txn(ctx, transaction(batch...))
+		if err != nil {
+			return err
+		}
+		if r.Succeeded {
+			*done = Progress{done.Keys + len(batch), done.Transactions + 1, r.GetHeader().GetRevision()}
+			return nil
+		}
+
+		var unchanged []Difference
+		for i, d := range batch {
+			if i >= len(r.Responses) || pairIn(r.Responses[i]).ModRevision == d.Now.ModRevision {
+				unchanged = append(unchanged, d)
+			} else if err := p.leave(ctx, live, d); err != nil {
+				return err
+			}
+		}
+		if len(unchanged) == len(batch) {
+			return errors.New("the keyspace has refused a transaction although none of its keys has changed")
+		}
+		batch = unchanged
+	}
+	return nil
+}
+
+// leave takes d out of the plan, because its key has changed since the comparison.
+func (p *Plan) leave(ctx context.Context, live Keyspace, d Difference) (err error) {
+	d.Now, err = livePair(ctx, live, d.Key)
+	if err != nil {
+		return err
+	}
+	p.Counts[d.Action]--
+	d.Action, d.Now.Key = p.request.decide(d, true), nil
+	switch {
+	case d.Action == none:
+		return nil
+	case p.request.Change == nil && !p.request.MissingOnly:
+		return &ConflictError{Key: d.Key}
+	}
+	p.Counts[d.Action]++
+	return p.late.Add(d)
+}
+
+// plainBatches divides the writes, other than those to objects of Kubernetes, into transactions
+// within the limits. A write that exceeds them by itself gets one of its own, which the keyspace
+// may still accept.
+func (p *Plan) plainBatches() iter.Seq2[[]Difference, error] {
+	return func(yield func([]Difference, error) bool) {
+		var batch []Difference
+		size, l := 0, p.request.Limits
 		for d, err := range p.Differences() {
 			if err != nil {
 				yield(nil, err)
 				return
 			}
-			if !d.Writes() {
+			if !d.Writes() || d.IsObject {
 				continue
 			}
 			// The size of a message is the sum of the sizes of its repeated fields' elements.
-			one := d.transaction()
-			added := proto.Size(one)
-			n := len(txn.Success)
-			if n > 0 && (n == l.Operations || size+added > l.Bytes || needsOwnRevision(d.Key) || needsOwnRevision(txn.Compare[0].Key)) {
-				if !yield(txn, nil) {
+			added := proto.Size(transaction(d))
+			if len(batch) > 0 && (len(batch) == l.Operations || size+added > l.Bytes) {
+				if !yield(batch, nil) {
 					return
 				}
-				txn, size = &pb.TxnRequest{}, 0
+				batch, size = nil, 0
 			}
-			txn.Compare, txn.Success = append(txn.Compare, one.Compare...), append(txn.Success, one.Success...)
-			size += added
+			d.Now.Value = nil // It is not sent, so the limits do not bound its memory.
+			batch, size = append(batch, d), size+added
 		}
-		if len(txn.Success) > 0 {
-			yield(txn, nil)
+		if len(batch) > 0 {
+			yield(batch, nil)
 		}
 	}
 }
 
-// needsOwnRevision reports whether key is an object of Kubernetes. Its clients resume a watch after
-// the last revision that they have seen, so they would miss further changes in that revision.
-func needsOwnRevision(key []byte) bool { return bytes.HasPrefix(key, []byte("/registry/")) }
-
-// transaction returns the write of d, guarded by the revision at which the key was last changed.
-// That revision is 0 for a missing key.
-func (d Difference) transaction() *pb.TxnRequest {
-	unchanged := &pb.Compare{
-		Key:         d.Key,
-		Target:      pb.Compare_MOD,
-		Result:      pb.Compare_EQUAL,
-		TargetUnion: &pb.Compare_ModRevision{ModRevision: d.Now.ModRevision},
-	}
-	write := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: d.Key, Value: d.Then.Value}}}
-	if d.Action == Delete {
-		write.Request = &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: d.Key}}
-	}
-	return &pb.TxnRequest{Compare: []*pb.Compare{unchanged}, Success: []*pb.RequestOp{write}}
-}
-
-// findChanged returns the key of the first guard that no longer holds, or nil.
-func findChanged(ctx context.Context, live Keyspace, guards []*pb.Compare) []byte {
-	for _, guard := range guards {
-		r, err := live.Range(ctx, &pb.RangeRequest{Key: guard.Key, KeysOnly: true})
-		if err != nil {
-			return nil
+// transaction returns the writes of batch, each guarded by the revision at which its key was last
+// changed. That revision is 0 for a missing key. If a guard fails, the transaction reads those
+// revisions instead.
+func transaction(batch ...Difference) *pb.TxnRequest {
+	txn := &pb.TxnRequest{}
+	for _, d := range batch {
+		txn.Compare = append(txn.Compare, &pb.Compare{
+			Key:         d.Key,
+			Target:      pb.Compare_MOD,
+			Result:      pb.Compare_EQUAL,
+			TargetUnion: &pb.Compare_ModRevision{ModRevision: d.Now.ModRevision},
+		})
+		write := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: d.Key, Value: d.Then.Value}}}
+		if d.Action == Delete {
+			write.Request = &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: d.Key}}
 		}
-		revision := int64(0)
-		if len(r.Kvs) > 0 {
-			revision = r.Kvs[0].ModRevision
-		}
-		if revision != guard.GetModRevision() {
-			return guard.Key
-		}
+		txn.Success = append(txn.Success, write)
+		txn.Failure = append(txn.Failure, readOp(&pb.RangeRequest{Key: d.Key, KeysOnly: true}))
 	}
-	return nil
+	return txn
 }

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/operator/undo"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/backup"
@@ -37,11 +36,7 @@ func TestKeysGetTheirValuesBackFromTheBackup(t *testing.T) {
 		state, err := reader.Restore(ctx, "default", backup.Moment{Time: moment})
 		testenv.Must(t, err)
 		defer state.Close()
-		keys := mvccwire.PrefixRange([]byte("k/"))
-		plan, err := undo.Compare(ctx, k, undo.Request{Keys: keys, Saved: state.Pairs(keys)})
-		testenv.Must(t, err)
-		defer plan.Close()
-		_, err = k.apply(plan, standard)
+		_, err = k.apply(k.plan(undo.Request{Keys: undo.Prefixes("k/"), Saved: state.Pairs}))
 		testenv.Must(t, err)
 
 		want := map[string]string{"k/changed": "old", "k/deleted": "old", "outside": "new"}

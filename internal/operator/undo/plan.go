@@ -2,7 +2,6 @@ package undo
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"iter"
 
@@ -23,8 +22,12 @@ const (
 	Recreate Action = "recreate" // the key is missing
 	Revert   Action = "revert"   // it has another value
 	Delete   Action = "delete"   // it is newer, and such keys are to be deleted
-	Keep     Action = "keep"     // it is newer
+	Keep     Action = "keep"     // it exists, and the request does not cover such keys
 	Skip     Action = "skip"     // it would be written, but had a lease then or has one now
+	Conflict Action = "conflict" // it was written after the change, or after the comparison
+
+	// none is for a key that is as it was. No plan lists it.
+	none Action = ""
 )
 
 // Difference is a key that is not as it was. A pair's ModRevision is 0 if the key did not exist.
@@ -33,116 +36,121 @@ type Difference struct {
 	Key    []byte
 	// Then and Now have no Key.
 	Then, Now mvccwire.KeyValue
+	// IsObject says that the key is an object of Kubernetes. It is set only if the key is written.
+	IsObject bool
 }
 
 // Writes reports whether the undo changes the key.
-func (d Difference) Writes() bool { return d.Action != Keep && d.Action != Skip }
+func (d Difference) Writes() bool {
+	return d.Action == Recreate || d.Action == Revert || d.Action == Delete
+}
 
-// Plan is the difference between the saved keys and the live ones. It lies in a temporary file, and
+func exists(p mvccwire.KeyValue) bool { return p.ModRevision != 0 }
+
+// sameValue reports whether both pairs are missing, or exist with the same value.
+func sameValue(a, b mvccwire.KeyValue) bool {
+	return exists(a) == exists(b) && bytes.Equal(a.Value, b.Value)
+}
+
+// Plan is the difference between the saved keys and the live ones. It lies in temporary files, and
 // must be closed.
 type Plan struct {
-	// Compared is the number of selected keys that existed then or exist now.
-	Compared int
-	// Counts has the number of differences with each action.
+	// Unmatched has the keys or prefixes of the request that select nothing: no key that existed
+	// then or exists now, or no key of the change.
+	Unmatched []string
+	// Counts has the number of differences with each action. Apply corrects it for the keys that
+	// others write meanwhile.
 	Counts map[Action]int
+	// HeldByLeases is the number of skipped keys that leave the request unmet. It omits those that
+	// would have ended with their lease anyway.
+	HeldByLeases int
 	// Growth is the most that the writes add to the keyspace's size, in bytes.
 	Growth int64
 
-	differences *templist.List[Difference]
+	request           Request
+	differences, late *templist.List[Difference]
+	// objects has the writes to objects of Kubernetes, which are not made in the order of the keys.
+	objects []object
 }
 
-// Request says what to compare.
-type Request struct {
-	Keys mvccwire.KeyRange
-	// Saved yields the saved pairs of Keys, in order.
-	Saved iter.Seq2[mvccwire.KeyValue, error]
-	// DeleteNewer deletes the keys that the saved state lacks.
-	DeleteNewer bool
-	// Progress, if set, is called with the number of keys that are compared so far.
-	Progress func(keys int)
-}
-
-// Compare reads the live keys, and returns how they differ from the saved ones.
-func Compare(ctx context.Context, live Keyspace, q Request) (*Plan, error) {
+func newPlan(q Request) (*Plan, error) {
 	differences, err := templist.New[Difference]("")
 	if err != nil {
 		return nil, err
 	}
-	p := &Plan{Counts: map[Action]int{}, differences: differences}
-	if err := p.merge(ctx, live, q); err != nil {
-		return nil, errors.Join(err, p.Close())
+	late, err := templist.New[Difference]("")
+	if err != nil {
+		return nil, errors.Join(err, differences.Close())
 	}
-	return p, nil
+	return &Plan{Counts: map[Action]int{}, request: q, differences: differences, late: late}, nil
 }
 
-// merge walks through both sorted ranges, and adds their differences to p.
-func (p *Plan) merge(ctx context.Context, live Keyspace, q Request) error {
-	nextSaved, stopSaved := iter.Pull2(q.Saved)
-	defer stopSaved()
-	nextLive, stopLive := iter.Pull2(livePairs(ctx, live, q.Keys))
-	defer stopLive()
-
-	saved, savedErr, hasSaved := nextSaved()
-	present, liveErr, hasLive := nextLive()
-	for hasSaved || hasLive {
-		if err := errors.Join(savedErr, liveErr, ctx.Err()); err != nil {
-			return err
-		}
-		order := bytes.Compare(saved.Key, present.Key)
-		takesSaved, takesLive := hasSaved && (!hasLive || order <= 0), hasLive && (!hasSaved || order >= 0)
-
-		var d Difference
-		if takesSaved {
-			d.Key, d.Then = saved.Key, saved
-			saved, savedErr, hasSaved = nextSaved()
-		}
-		if takesLive {
-			d.Key, d.Now = present.Key, present
-			present, liveErr, hasLive = nextLive()
-		}
-		if err := p.add(d, q.DeleteNewer); err != nil {
-			return err
-		}
-		p.Compared++
-		if q.Progress != nil {
-			q.Progress(p.Compared)
-		}
+// decide returns the action for d. hasLaterWrite says that the key's last write is not among those
+// that are to be undone.
+func (q Request) decide(d Difference, hasLaterWrite bool) Action {
+	switch {
+	case sameValue(d.Then, d.Now) && (d.Then.Lease == d.Now.Lease || hasLaterWrite):
+		return none
+	case q.MissingOnly && exists(d.Now):
+		return Keep
+	case hasLaterWrite:
+		return Conflict
+	case !exists(d.Then) && q.Change == nil && !q.DeleteNewer:
+		return Keep
+	case d.Then.Lease != 0 || d.Now.Lease != 0:
+		// Such a key stands for a session. Without its lease it would never expire.
+		return Skip
+	case !exists(d.Then):
+		return Delete
+	case !exists(d.Now):
+		return Recreate
 	}
-	return p.differences.Flush()
+	return Revert
 }
 
 // add decides the action for d, and adds it unless the key is as it was.
-func (p *Plan) add(d Difference, deleteNewer bool) error {
-	existed, exists := d.Then.ModRevision != 0, d.Now.ModRevision != 0
+func (p *Plan) add(d Difference, hasLaterWrite bool) (err error) {
+	d.Action = p.request.decide(d, hasLaterWrite)
+	d.Then.Key, d.Now.Key = nil, nil
 	switch {
-	case existed && exists && bytes.Equal(d.Then.Value, d.Now.Value) && d.Then.Lease == d.Now.Lease:
+	case d.Action == none:
 		return nil
-	case !existed && !deleteNewer:
-		d.Action = Keep
-	case d.Then.Lease != 0 || d.Now.Lease != 0:
-		// Such a key stands for a session. Without its lease it would never expire.
-		d.Action = Skip
-	case !existed:
-		d.Action = Delete
-	case !exists:
-		d.Action = Recreate
-	default:
-		d.Action = Revert
-	}
-
-	if d.Writes() {
+	case d.Action == Skip:
+		err = p.countSkipped(d)
+	case d.Writes():
 		p.Growth += int64(len(d.Key)+len(d.Then.Value)) + pairFraming + state.RecordOverhead
+		d.IsObject = isObject(d)
+		if d.IsObject {
+			err = p.addObject(d)
+		}
+	}
+	if err != nil {
+		return err
 	}
 	p.Counts[d.Action]++
-	d.Then.Key, d.Now.Key = nil, nil
 	return p.differences.Add(d)
 }
 
-// Differences yields the keys that are not as they were, in order.
+// countSkipped adds d to HeldByLeases, unless its old value is back or would have expired by now.
+func (p *Plan) countSkipped(d Difference) error {
+	if d.Then.Lease != 0 {
+		running, err := p.request.Leases()
+		if err != nil || !running[d.Then.Lease] || sameValue(d.Then, d.Now) {
+			return err
+		}
+	}
+	p.HeldByLeases++
+	return nil
+}
+
+// Differences yields the keys that were not as they had been when they were compared, in order.
 func (p *Plan) Differences() iter.Seq2[Difference, error] { return p.differences.All() }
+
+// Late yields the keys that Apply has left alone, because others wrote them after the comparison.
+func (p *Plan) Late() iter.Seq2[Difference, error] { return p.late.All() }
 
 // Writes returns the number of keys that the plan changes.
 func (p *Plan) Writes() int { return p.Counts[Recreate] + p.Counts[Revert] + p.Counts[Delete] }
 
-// Close frees the temporary file.
-func (p *Plan) Close() error { return p.differences.Close() }
+// Close frees the temporary files.
+func (p *Plan) Close() error { return errors.Join(p.differences.Close(), p.late.Close()) }

@@ -1,12 +1,13 @@
 package undo_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"maps"
 	"math/rand/v2"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -70,26 +71,67 @@ func valuesOf(pairs []mvccwire.KeyValue) map[string]string {
 	return values
 }
 
-// compare compares saved with the keys that begin with "k/".
-func (k keyspace) compare(saved []mvccwire.KeyValue, deleteNewer bool) *undo.Plan {
-	plan, err := undo.Compare(k.t.Context(), k, undo.Request{
-		Keys:        mvccwire.PrefixRange([]byte("k/")),
-		DeleteNewer: deleteNewer,
-		Saved: func(yield func(mvccwire.KeyValue, error) bool) {
+func (k keyspace) grant() int64 {
+	lease, err := pb.NewLeaseClient(k.conn).LeaseGrant(k.t.Context(), &pb.LeaseGrantRequest{TTL: 600})
+	testenv.Must(k.t, err)
+	return lease.ID
+}
+
+func (k keyspace) leases() (map[int64]bool, error) {
+	r, err := pb.NewLeaseClient(k.conn).LeaseLeases(k.t.Context(), &pb.LeaseLeasesRequest{})
+	running := map[int64]bool{}
+	for _, lease := range r.GetLeases() {
+		running[lease.ID] = true
+	}
+	return running, err
+}
+
+// backTo returns a request for the moment at which the keyspace had the pairs saved.
+func backTo(saved []mvccwire.KeyValue, keys undo.Selection) undo.Request {
+	return undo.Request{Keys: keys, Saved: func(r mvccwire.KeyRange) iter.Seq2[mvccwire.KeyValue, error] {
+		return func(yield func(mvccwire.KeyValue, error) bool) {
 			for _, p := range saved {
-				if !yield(p, nil) {
+				if r.Contains(p.Key) && !yield(p, nil) {
 					return
 				}
 			}
-		},
-	})
+		}
+	}}
+}
+
+// planAt compares through live, with the standard limits unless q has others.
+func (k keyspace) planAt(live undo.Keyspace, q undo.Request) *undo.Plan {
+	q.Limits, q.Leases = cmp.Or(q.Limits, standard), k.leases
+	plan, err := undo.Compare(k.t.Context(), live, q)
 	testenv.Must(k.t, err)
 	k.t.Cleanup(func() { testenv.Must(k.t, plan.Close()) })
 	return plan
 }
 
-func (k keyspace) apply(plan *undo.Plan, l undo.Limits) (undo.Progress, error) {
-	return plan.Apply(k.t.Context(), k, l, func(undo.Progress) {})
+func (k keyspace) plan(q undo.Request) *undo.Plan { return k.planAt(k, q) }
+
+// compare compares saved with the keys that begin with "k/".
+func (k keyspace) compare(saved []mvccwire.KeyValue, deleteNewer bool) *undo.Plan {
+	q := backTo(saved, undo.Prefixes("k/"))
+	q.DeleteNewer = deleteNewer
+	return k.plan(q)
+}
+
+func (k keyspace) apply(plan *undo.Plan) (undo.Progress, error) {
+	return plan.Apply(k.t.Context(), k, func(undo.Progress) {})
+}
+
+// expectActions checks a list of differences against "ACTION KEY ACTION KEY...".
+func expectActions(t *testing.T, differences iter.Seq2[undo.Difference, error], want string) {
+	t.Helper()
+	var actions []string
+	for d, err := range differences {
+		testenv.Must(t, err)
+		actions = append(actions, string(d.Action), string(d.Key))
+	}
+	if got := strings.Join(actions, " "); got != want {
+		t.Errorf("got %s\nwant %s", got, want)
+	}
 }
 
 func TestUndoWritesOnlyWhatDiffersAndHasNoLease(t *testing.T) {
@@ -114,22 +156,14 @@ func TestUndoWritesOnlyWhatDiffersAndHasNoLease(t *testing.T) {
 			k.put("outside", "new", 0)
 
 			plan := k.compare(saved, deleteNewer)
-			var actions []string
-			for d, err := range plan.Differences() {
-				testenv.Must(t, err)
-				actions = append(actions, string(d.Action), string(d.Key))
-			}
-			want := "revert k/changed recreate k/deleted skip k/leased-now skip k/leased-then " + newer
-			if got := strings.Join(actions, " "); got != want {
-				t.Errorf("got %s\nwant %s", got, want)
-			}
+			expectActions(t, plan.Differences(), "revert k/changed recreate k/deleted skip k/leased-now skip k/leased-then "+newer)
 
 			wantValues := valuesOf(k.pairs(""))
 			wantValues["k/changed"], wantValues["k/deleted"] = "old", "old"
 			if deleteNewer {
 				delete(wantValues, "k/new")
 			}
-			done, err := k.apply(plan, standard)
+			done, err := k.apply(plan)
 			if got := valuesOf(k.pairs("")); err != nil || done.Transactions != 1 || !maps.Equal(got, wantValues) {
 				t.Errorf("got %v after %+v, %v", got, done, err)
 			}
@@ -155,34 +189,14 @@ func TestUndoStaysWithinTheLimitsAndItsEstimate(t *testing.T) {
 
 		size := func() int64 { return k.cluster.Node(1).Keyspaces.Figures()[0].SizeBytes }
 		before, plan := size(), k.compare(saved, false)
-		announced, err := plan.Transactions(standard)
+		announced, err := plan.Transactions()
 		testenv.Must(t, err)
-		done, err := k.apply(plan, standard)
+		done, err := k.apply(plan)
 		if err != nil || done.Transactions != 5 || announced != 5 || !maps.Equal(valuesOf(k.pairs("k/")), valuesOf(saved)) {
 			t.Errorf("%d transactions were announced: %+v, %v", announced, done, err)
 		}
 		if grown := size() - before; grown > plan.Growth || grown < plan.Growth*99/100 {
 			t.Errorf("the keyspace has grown by %d bytes, and the estimate was %d", grown, plan.Growth)
-		}
-	})
-}
-
-func TestEachObjectOfKubernetesGetsItsOwnRevision(t *testing.T) {
-	withKeyspace(t, func(t *testing.T, k keyspace) {
-		keys := []string{"/a", "/b", "/registry/pods/x", "/registry/pods/y", "/y", "/z"}
-		for _, key := range keys {
-			k.put(key, "v", 0)
-		}
-		plan, err := undo.Compare(t.Context(), k, undo.Request{
-			Keys:  mvccwire.PrefixRange([]byte("/")),
-			Saved: func(func(mvccwire.KeyValue, error) bool) {}, DeleteNewer: true,
-		})
-		testenv.Must(t, err)
-		defer plan.Close()
-		var written []int
-		_, err = plan.Apply(t.Context(), k, standard, func(p undo.Progress) { written = append(written, p.Keys) })
-		if want := []int{2, 3, 4, 6}; err != nil || !slices.Equal(written, want) {
-			t.Errorf("the transactions end after %v keys, want %v: %v", written, want, err)
 		}
 	})
 }
@@ -206,7 +220,9 @@ func TestUndoLosesNoWriteThatFollowsTheComparison(t *testing.T) {
 			scramble("old")
 			saved := k.pairs("k/")
 			scramble("wrong")
-			plan := k.compare(saved, true)
+			q := backTo(saved, undo.Prefixes("k/"))
+			q.DeleteNewer, q.Limits = true, undo.Limits{Bytes: 1 << 20, Operations: 4}
+			plan := k.plan(q)
 
 			// Each writer changes a key of its own, at some time while the undo runs.
 			var written sync.Map
@@ -223,7 +239,7 @@ func TestUndoLosesNoWriteThatFollowsTheComparison(t *testing.T) {
 					}
 				})
 			}
-			_, err := plan.Apply(t.Context(), k, undo.Limits{Bytes: 1 << 20, Operations: 4}, func(undo.Progress) {
+			_, err := plan.Apply(t.Context(), k, func(undo.Progress) {
 				time.Sleep(2 * time.Millisecond)
 			})
 			running.Wait()
@@ -243,7 +259,7 @@ func TestUndoLosesNoWriteThatFollowsTheComparison(t *testing.T) {
 				}
 			}
 
-			_, err = k.apply(k.compare(saved, true), standard)
+			_, err = k.apply(k.compare(saved, true))
 			if got := valuesOf(k.pairs("k/")); err != nil || !maps.Equal(got, valuesOf(saved)) {
 				t.Errorf("seed %d: the repeated undo leaves %v, %v", seed, got, err)
 			}
@@ -252,4 +268,57 @@ func TestUndoLosesNoWriteThatFollowsTheComparison(t *testing.T) {
 	if conflicts == 0 {
 		t.Error("no writer has met the undo")
 	}
+}
+
+func TestOnlyAnEndedLeaseExcusesASkippedKey(t *testing.T) {
+	withKeyspace(t, func(t *testing.T, k keyspace) {
+		running, ended := k.grant(), k.grant()
+		for key, lease := range map[string]int64{
+			"deleted": running, "overwritten": running, "put back": running, "expired": ended, "succeeded": ended, "attached": 0,
+		} {
+			k.put(key, "old", lease)
+		}
+		saved := k.pairs("")
+		_, err := pb.NewLeaseClient(k.conn).LeaseRevoke(t.Context(), &pb.LeaseRevokeRequest{ID: ended})
+		testenv.Must(t, err)
+		k.delete("deleted")
+		k.put("overwritten", "new", running)
+		k.put("put back", "old", k.grant())
+		k.put("succeeded", "new", running)
+		k.put("attached", "old", running)
+
+		for key, want := range map[string]int{
+			"deleted": 1, "overwritten": 1, "attached": 1, "put back": 0, "expired": 0, "succeeded": 0,
+		} {
+			plan := k.plan(backTo(saved, undo.Keys(key)))
+			if plan.Counts[undo.Skip] != 1 || plan.HeldByLeases != want {
+				t.Errorf("%s: %v, and %d are held by leases, want %d", key, plan.Counts, plan.HeldByLeases, want)
+			}
+		}
+	})
+}
+
+// A controller recreates some objects as soon as their namespace is back.
+func TestMissingOnlyTouchesNoKeyThatExists(t *testing.T) {
+	withKeyspace(t, func(t *testing.T, k keyspace) {
+		for _, key := range []string{"changed", "deleted", "raced"} {
+			k.put(key, "old", 0)
+		}
+		q := backTo(k.pairs(""), undo.All())
+		q.MissingOnly = true
+		k.put("changed", "new", 0)
+		k.put("newer", "new", 0)
+		k.delete("deleted")
+		k.delete("raced")
+
+		plan := k.plan(q)
+		expectActions(t, plan.Differences(), "keep changed recreate deleted keep newer recreate raced")
+		k.put("raced", "new", 0)
+		done, err := k.apply(plan)
+		expectActions(t, plan.Late(), "keep raced")
+		want := map[string]string{"changed": "new", "deleted": "old", "newer": "new", "raced": "new"}
+		if got := valuesOf(k.pairs("")); err != nil || done.Keys != 1 || plan.Writes() != 1 || !maps.Equal(got, want) {
+			t.Errorf("got %v after %+v, %v", got, done, err)
+		}
+	})
 }

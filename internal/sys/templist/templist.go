@@ -65,5 +65,20 @@ func (l *List[T]) All() iter.Seq2[T, error] {
 	}
 }
 
+// Position returns the place that the next added value will have, for At.
+func (l *List[T]) Position() (int64, error) {
+	written, err := l.file.Seek(0, io.SeekCurrent)
+	return written + int64(l.buffered.Buffered()), err
+}
+
+// At returns the value that was added at a position.
+func (l *List[T]) At(position int64) (v T, _ error) {
+	if err := l.Flush(); err != nil {
+		return v, err
+	}
+	err := msgpack.NewDecoder(io.NewSectionReader(l.file, position, math.MaxInt64-position)).Decode(&v)
+	return v, err
+}
+
 // Close frees the list's disk space.
 func (l *List[T]) Close() error { return l.file.Close() }

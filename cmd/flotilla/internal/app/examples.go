@@ -67,8 +67,9 @@ var examples = map[string][]string{
 		"flotilla keyspace restore team-a --from night.snap --as team-a-old",
 	},
 	"keyspace undo": {
+		"flotilla keyspace undo team-a --change 4712",
 		"flotilla keyspace undo team-a orders/ --prefix --at 2026-03-01T12:00:00Z",
-		"flotilla keyspace undo team-a settings --revision 4711 --dry-run",
+		"flotilla keyspace undo team-a settings --to-revision 4711 --dry-run",
 	},
 	"backup history": {
 		"flotilla backup history team-a settings --since 2026-03-01T12:00:00Z",

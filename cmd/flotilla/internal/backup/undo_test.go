@@ -5,15 +5,17 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"time"
 
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/internal/operator/undo"
+	"flotilla/server/backup"
 )
 
 // failedUndo returns what an undo of 120 keys reports if err stops it after 100.
 func failedUndo(ctx context.Context, err error) *exit.Error {
-	x := undoer{past: &past{BaseCtx: ctx}}
-	return exit.Classify(exit.OrInterrupted(ctx, x.explainFailure(err, undo.Progress{Keys: 100}, 120, 7)))
+	x := undoer{past: &past{BaseCtx: ctx}, moment: backup.Moment{Time: time.Now()}, savedRevision: 7}
+	return exit.Classify(exit.OrInterrupted(ctx, x.explainFailure(err, undo.Progress{Keys: 100}, 120)))
 }
 
 // A script's command has --yes, so repeating it would overwrite the tenant's write unseen.
@@ -29,7 +31,7 @@ func TestInterruptedUndoBlamesNoNode(t *testing.T) {
 	cancel()
 	e := failedUndo(ctx, errors.New("no node could serve the keyspace"))
 	if e.Code != exit.Interrupted || e.Err.Error() != "interrupted after at least 100 of 120 keys" ||
-		!strings.Contains(e.Hint, "--revision 7") {
+		!strings.Contains(e.Hint, "--to-revision 7") {
 		t.Errorf("the undo exits with %d: %v; %s", e.Code, e.Err, e.Hint)
 	}
 }

@@ -31,7 +31,7 @@ var emptyVariableIsUnset = []string{"config", "data", "zone", "endpoints", "etcd
 // protections lists the toggles and the flags with a default that give up a protection when they
 // fall back to it.
 var protections = []string{
-	"dry-run", "read-only", "revoke", "etcd-tls", "http-tls", "etcd-log-no-keys", "cut-off-after",
+	"dry-run", "read-only", "revoke", "etcd-tls", "http-tls", "etcd-log-no-keys", "cut-off-after", "missing-only",
 }
 
 // check records an error if x, the setting of f, is blank or a mistaken path.

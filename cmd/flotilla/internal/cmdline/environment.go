@@ -26,6 +26,7 @@ var dangerous = []string{
 	"earlier", "data-only", "gone", "renumber", "move-clients", "source-lost", "ignore-writers", "compact",
 	"without-backup", "lost-disk", "all", "no-home",
 	"resume-backup", "not-a-drill", "other-tenant", "keep-certificates", "saved-users",
+	"skip-leased", "other-encryption-key",
 }
 
 // Inherited reports whether the setting x comes from the environment, or from a configuration file

@@ -54,6 +54,12 @@ var replacedCommands = map[string]string{
 	"group recover":   "use flotilla cluster recover, which brings back all groups",
 }
 
+// replacedFlags says what to use in place of the flags that a command had in earlier versions.
+var replacedFlags = map[string]string{
+	"keyspace undo --revision": "--change N takes back what revision N did; " +
+		"--to-revision N keeps what it did, and takes back all that came later",
+}
+
 // nearest returns the word in known for which given is a synonym or a typo, or "" if there is none.
 func nearest(given string, known []string) string {
 	if s := synonyms[given]; slices.Contains(known, s) {
@@ -75,13 +81,17 @@ func (v Invocation) unknownFlag(args []string) error {
 
 // flagHint returns the hint for the unknown flag name. args is the command line from that flag on.
 // The first of these that applies is the hint:
-//  1. The same subcommand of "flotilla etcd" has the flag.
-//  2. It is a flag of etcd or etcdctl, and a table (equivalents) says what to use here instead.
-//  3. It is a typo for a flag of the command.
+//  1. The command used to have the flag.
+//  2. The same subcommand of "flotilla etcd" has the flag.
+//  3. It is a flag of etcd or etcdctl, and a table (equivalents) says what to use here instead.
+//  4. It is a typo for a flag of the command.
 //
 // The tables come before typos, because etcd's names resemble flags with another meaning:
 // --listen-client-urls is nearest to --listen, which is the port for peers.
 func (v Invocation) flagHint(name string, args []string) string {
+	if hint := replacedFlags[v.path()+" --"+name]; hint != "" {
+		return hint
+	}
 	known := flagNames(v.cmd.Flags)
 	if verb, isKV := strings.CutPrefix(v.path(), "kv "); isKV && etcdCommandHasFlag(v.app, verb, name) {
 		return fmt.Sprintf("this command uses the plain store; for the keys of a keyspace: flotilla etcd %s --%s",

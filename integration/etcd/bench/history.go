@@ -5,7 +5,6 @@ import (
 	"flag"
 	"fmt"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -20,6 +19,7 @@ var historyMiB = flag.Int("history-mib", 100, "history: size of the keyspace's v
 // history measures the time and memory of the commands that read a keyspace's past, beside those of
 // a point-in-time restore. The backup begins before the keyspace is filled, so each key has a
 // change in it. Then the keys with one prefix are deleted, which is the mistake to undo.
+// The mistake is made anew for each undo that writes.
 func history(ctx context.Context, c *cluster) error {
 	const valueSize, lostKeys, lostPrefix = 1 << 10, 1000, keyPrefix + "000/00000"
 	keys := max(*historyMiB<<20/valueSize, lostKeys)
@@ -44,28 +44,59 @@ func history(ctx context.Context, c *cluster) error {
 	}
 	at := time.Now().Format(time.RFC3339Nano)
 	testbed.Sleep(ctx, time.Second)
-	if _, err := clients[0].Delete(ctx, lostPrefix, clientv3.WithPrefix()); err != nil {
-		return err
-	}
-	// This waits for the uploads, which no measured command should have to.
-	if _, err := c.Admin(ctx, "backup", "history", rig.Default, key(0), "--since", at); err != nil {
+	mistake, err := c.deleteAndShip(ctx, clients[0], lostPrefix)
+	if err != nil {
 		return err
 	}
 
-	undo := []string{"keyspace", "undo", rig.Default, "--at", at, "--prefix", "--etcd-endpoints", "http://" + c.Members[0].Addr}
+	undo := func(args ...string) []string {
+		return append([]string{"keyspace", "undo", rig.Default, "--etcd-endpoints", "http://" + c.Members[0].Addr}, args...)
+	}
 	fmt.Printf("%d keys with values of 1 KiB\n\n| command | seconds | MiB |\n|---|--:|--:|\n", keys)
-	for _, step := range []struct {
-		name string
-		args []string
-	}{
+	err = c.printCosts(ctx, []timedCommand{
 		{"`get` of one key", []string{"backup", "get", rig.Default, key(0), "--at", at}},
 		{"`get` of all keys", []string{"backup", "get", rig.Default, keyPrefix, "--prefix", "--at", at}},
 		{"`history` of one key", []string{"backup", "history", rig.Default, key(0), "--since", since}},
 		{"`history` of all keys", []string{"backup", "history", rig.Default, keyPrefix, "--prefix", "--since", since}},
-		{"`undo --dry-run` of all keys", slices.Concat(undo, []string{keyPrefix, "--dry-run"})},
-		{fmt.Sprintf("`undo` of %d keys", lostKeys), slices.Concat(undo, []string{lostPrefix, "--yes"})},
+		{"`undo --at --dry-run` of all keys", undo("--at", at, "--all", "--dry-run")},
+		{fmt.Sprintf("`undo --at --dry-run` of %d keys", lostKeys), undo("--at", at, lostPrefix, "--prefix", "--dry-run")},
+		{fmt.Sprintf("`undo --change --dry-run` of %d keys", lostKeys), undo("--change", mistake, "--dry-run")},
+		{fmt.Sprintf("`undo --at` of %d keys", lostKeys), undo("--at", at, lostPrefix, "--prefix", "--yes")},
+	})
+	if err != nil {
+		return err
+	}
+	mistake, err = c.deleteAndShip(ctx, clients[0], lostPrefix)
+	if err != nil {
+		return err
+	}
+	return c.printCosts(ctx, []timedCommand{
+		{fmt.Sprintf("`undo --change` of %d keys", lostKeys), undo("--change", mistake, "--yes")},
 		{"`keyspace restore --at`", []string{"keyspace", "restore", rig.Default, "--at", at, "--as", "copy"}},
-	} {
+	})
+}
+
+// deleteAndShip deletes the keys with a prefix, and returns the revision. It waits for the uploads,
+// which no measured command should have to.
+func (c *cluster) deleteAndShip(ctx context.Context, kv clientv3.KV, prefix string) (revision string, _ error) {
+	r, err := kv.Delete(ctx, prefix, clientv3.WithPrefix())
+	if err != nil {
+		return "", err
+	}
+	revision = fmt.Sprint(r.Header.Revision)
+	_, err = c.Admin(ctx, "backup", "get", rig.Default, prefix, "--prefix", "--revision", revision)
+	return revision, err
+}
+
+// timedCommand is a row of the table, and the arguments of its command.
+type timedCommand struct {
+	name string
+	args []string
+}
+
+// printCosts runs each command on an idle machine, and prints its row.
+func (c *cluster) printCosts(ctx context.Context, steps []timedCommand) error {
+	for _, step := range steps {
 		if err := c.awaitCPUIdle(); err != nil {
 			return err
 		}

@@ -3,7 +3,10 @@ package server
 import (
 	"context"
 	"net/http"
+	"slices"
 
+	"flotilla"
+	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/raft/wire"
@@ -15,7 +18,27 @@ func howToConnect(ctx context.Context, t *task, q ops.ConnectRequest) (ops.Instr
 	if _, _, err := t.findKeyspace(ctx, q.Keyspace); err != nil {
 		return ops.Instructions{}, err
 	}
-	return t.conn.server.instructions(ctx, q)
+	s := t.conn.server
+	lines, err := s.instructions(ctx, q)
+	lines.EtcdURLs = etcdURLs(s.host.(node).host)
+	return lines, err
+}
+
+// etcdURLs returns ops.Instructions.EtcdURLs.
+func etcdURLs(host *flotilla.Host) (urls []string) {
+	var members []wire.NodeID
+	for _, n := range host.View().Topology.Nodes {
+		if n.State != catalog.NodeRemoved {
+			members = append(members, n.ID)
+		}
+	}
+	for _, id := range slices.Concat([]wire.NodeID{host.NodeID()}, host.Reached(), members) {
+		url := host.EtcdAddr(id)
+		if url != "" && slices.Contains(members, id) && !slices.Contains(urls, url) {
+			urls = append(urls, url)
+		}
+	}
+	return urls[:min(len(urls), ops.MaxEtcdURLs)]
 }
 
 // httpConnect serves the lines to paste on a keyspace's page. They hold no secret.

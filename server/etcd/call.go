@@ -79,6 +79,8 @@ type call struct {
 	token string
 	// needsLeader says that the client prefers an error to waiting at a node that knows no leader.
 	needsLeader bool
+	// undoSends is the method's function of that name if the call is that of an undo, and else nil.
+	undoSends func(request []byte) bool
 
 	// These fields say for which keyspace the call is, and who makes it. serve sets them before the
 	// handler runs, so no handler reaches a keyspace unchecked.
@@ -209,6 +211,9 @@ func (c *call) recvRequest() ([]byte, error) {
 	request, err := c.transport.recv(c.maxMessageBytes(), admit)
 	if errors.Is(err, io.EOF) {
 		return nil, malformed(io.ErrUnexpectedEOF)
+	}
+	if err == nil {
+		err = c.checkUndoRequest(request)
 	}
 	return request, err
 }

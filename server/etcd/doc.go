@@ -94,6 +94,7 @@
 //	standby.go        what a standby cluster may do here; the certificates of a source cluster
 //	reject.go         telling a client why its connection is refused
 //	suspend.go        revoked certificates, suspended keyspaces, and a node that is cut off
+//	undo.go           what an undo may do in a suspended keyspace
 //
 // Transports:
 //

@@ -128,6 +128,7 @@ func (s *Server) serveGRPC(_ any, stream grpc.ServerStream) error {
 		),
 		needsLeader: metadataValue(ctx, rpctypes.MetadataRequireLeaderKey) == rpctypes.MetadataHasLeader,
 	}
+	c.noteUndo(m)
 	// The guard turns a panic into an error, so that it ends only this call.
 	return statusOf(s.guard.Do(guard.NoGroup, panicLabelRequest, func() error {
 		return c.serve(m)

@@ -65,8 +65,9 @@ type keyspace struct {
 	strandedCtx    context.Context
 	cancelStranded context.CancelFunc
 	// clientAccess ends the streams of the keyspace's clients when they are denied access.
-	// standbyAccess does so for the streams of standbys, which outlast a suspension.
-	clientAccess, standbyAccess sharedAccess
+	// standbyAccess and undoAccess do so for the streams of standbys and of an undo, which outlast
+	// a suspension.
+	clientAccess, standbyAccess, undoAccess sharedAccess
 }
 
 // keyspaceOf returns the value for the keyspace with this name and group id, and creates it if

@@ -74,6 +74,10 @@ func (c *call) localOrForwarded(
 	local func() ([]byte, error),
 	forwarded func(*link.Forwarder) ([]byte, error),
 ) ([]byte, error) {
+	// An undo is made from this cluster's backup, and must not change the source.
+	if c.isUndo() {
+		return local()
+	}
 	f := c.keyspace.following.forwarder.Load()
 	if f == nil {
 		answer, err := local()

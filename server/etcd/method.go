@@ -42,6 +42,9 @@ type method struct {
 	// keyspace and the keyspace "default" has never existed. It answers from the state of the node
 	// (nodeprobe.go).
 	nodeHandler func(c *call, request []byte) (encoded, error)
+	// undoSends is set for the methods that an undo calls. It reports whether an undo sends such a
+	// request, which then passes a suspension (undo.go).
+	undoSends func(request []byte) bool
 
 	// clientStreams marks a method whose client sends any number of messages. The client of any
 	// other method sends exactly one.
@@ -79,8 +82,9 @@ var api = []method{
 		paths:       []string{"/v3/kv/range"},
 		unary:       (*call).kvRange,
 		nodeHandler: (*call).rangeOfNode,
+		undoSends:   undoSendsRange,
 	},
-	{name: pb.KV_RangeStream_FullMethodName, stream: (*call).rangeStream},
+	{name: pb.KV_RangeStream_FullMethodName, stream: (*call).rangeStream, undoSends: undoSendsRange},
 	{
 		name:      pb.KV_Put_FullMethodName,
 		paths:     []string{"/v3/kv/put"},
@@ -99,6 +103,7 @@ var api = []method{
 		name:      pb.KV_Txn_FullMethodName,
 		paths:     []string{"/v3/kv/txn"},
 		unary:     (*call).kvTxn,
+		undoSends: undoSendsTxn,
 		needsSlot: true,
 	},
 	{
@@ -142,9 +147,10 @@ var api = []method{
 		unary: (*call).leaseTimeToLive,
 	},
 	{
-		name:  pb.Lease_LeaseLeases_FullMethodName,
-		paths: []string{"/v3/lease/leases", "/v3/kv/lease/leases"},
-		unary: (*call).leaseLeases,
+		name:      pb.Lease_LeaseLeases_FullMethodName,
+		paths:     []string{"/v3/lease/leases", "/v3/kv/lease/leases"},
+		unary:     (*call).leaseLeases,
+		undoSends: undoSendsAny,
 	},
 
 	{
@@ -203,6 +209,7 @@ var api = []method{
 		paths:       []string{"/v3/maintenance/alarm"},
 		unary:       (*call).alarm,
 		nodeHandler: (*call).alarmsOfNode,
+		undoSends:   undoSendsAlarm,
 	},
 	{
 		name:  pb.Maintenance_Hash_FullMethodName,

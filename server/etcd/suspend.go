@@ -34,7 +34,8 @@ import (
 //  2. When access is denied, endDenied cancels the context, which cancels the calls.
 //
 // A standby is another cluster that keeps a copy of this cluster's keyspaces. A suspension does not
-// apply to its calls, so they share another context, that of k.standbyAccess.
+// apply to its calls, so they share another context, that of k.standbyAccess. The same
+// holds for an undo (undo.go), with k.undoAccess.
 
 // errSuspended returns the error for the clients of a suspended keyspace. Its code and its text up
 // to "is suspended" must not change. Another cluster that replicates this keyspace recognizes a
@@ -108,12 +109,12 @@ func (c *call) awaitFloor(m *method) error {
 	return s.checkContact()
 }
 
-// standbyDenied is like accessDenied, but lets a standby cluster into a suspended keyspace. The
-// standby thus keeps its copy up to date during a suspension, as a backup does.
-func (s *Server) standbyDenied(k *keyspace) error {
+// deniedDespiteSuspension is like accessDenied, for a caller to whom a suspension does not apply. A
+// standby cluster thus keeps its copy up to date during a suspension, as a backup does.
+func (s *Server) deniedDespiteSuspension(k *keyspace) error {
 	err := s.accessDenied(k)
-	// The code PermissionDenied means a suspension, from which a standby is exempt. accessDenied
-	// has returned before it checked the contact, so that check is still needed.
+	// The code PermissionDenied means a suspension. accessDenied has returned before it checked the
+	// contact, so that check is still needed.
 	if status.Code(err) != codes.PermissionDenied {
 		return err
 	}
@@ -122,8 +123,11 @@ func (s *Server) standbyDenied(k *keyspace) error {
 
 // accessDenied returns the reason why this node currently refuses the caller access to k, or nil.
 func (c *call) accessDenied(k *keyspace) error {
-	if c.conn.isStandby() {
-		return c.server.standbyDenied(k)
+	switch {
+	case c.conn.isStandby():
+		return c.server.deniedDespiteSuspension(k)
+	case c.isUndo():
+		return c.server.undoDenied(k)
 	}
 	return c.server.accessDenied(k)
 }
@@ -168,8 +172,11 @@ func (c *call) endIfDenied(k *keyspace, cancel context.CancelCauseFunc) (stop fu
 		cancel(err)
 	}
 	access := &k.clientAccess
-	if c.conn.isStandby() {
+	switch {
+	case c.conn.isStandby():
 		access = &k.standbyAccess
+	case c.isUndo():
+		access = &k.undoAccess
 	}
 	if access.ctx == nil {
 		access.ctx, access.cancel = context.WithCancelCause(context.Background())
@@ -185,7 +192,8 @@ func (s *Server) endDenied() {
 	defer s.mu.Unlock()
 	for _, k := range s.keyspaces {
 		k.clientAccess.endIf(s.accessDenied, k)
-		k.standbyAccess.endIf(s.standbyDenied, k)
+		k.standbyAccess.endIf(s.deniedDespiteSuspension, k)
+		k.undoAccess.endIf(s.undoDenied, k)
 	}
 }
 

@@ -95,7 +95,7 @@ func (c *call) waitInLine(line rateLine, size int64, arrived time.Time) error {
 	switch {
 	case err == nil:
 		// The keyspace may have been suspended meanwhile, perhaps because of these very writes.
-		return c.server.accessDenied(k)
+		return c.accessDenied(k)
 	case c.ctx.Err() != nil:
 		return c.ctx.Err()
 	case k.ctx.Err() != nil:

@@ -36,7 +36,13 @@ type ConnectRequest struct {
 // Instructions is the result of HowToConnect.
 type Instructions struct {
 	Snippets []Snippet `json:"snippets"`
+	// EtcdURLs are those that the nodes advertise, for a program. The answering node's comes first,
+	// and then those of the nodes that it reaches.
+	EtcdURLs []string `json:"-" max:"nodes" record:",optional"`
 }
+
+// MaxEtcdURLs is the limit on Instructions.EtcdURLs.
+const MaxEtcdURLs = 128
 
 // Snippet is a command or a piece of code to paste. If there is nothing to paste, Text is empty and
 // Note says why.
@@ -50,3 +56,7 @@ type Snippet struct {
 // only the node's own certificate. The node then shows that in place of --etcd-cert. It is never
 // negotiated, so proxies ignore it.
 const WantsNodeCertificate = "flotilla-node-certificate"
+
+// UndoHeader is the gRPC header by which "flotilla keyspace undo" marks its calls at the etcd port.
+// Those of an administrator then pass a suspension.
+const UndoHeader = "flotilla-undo"

@@ -9,6 +9,7 @@ import (
 
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/util/syncutil"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -44,8 +45,12 @@ type Client struct {
 	// Mode is the output format of the command, such as "table" or "json".
 	Mode    string
 	timeout time.Duration // the value of --timeout: how long one call may try, over all nodes
+	// isUndo marks the calls as those of an undo.
+	isUndo bool
 
 	nodes []*Endpoint
+	// unused is Nodes.unused.
+	unused []string
 	// conn is the connection to the node in use, or nil.
 	conn *grpc.ClientConn
 	// current is the index in nodes of the node in use. failures counts the failed attempts since a
@@ -75,7 +80,7 @@ func Read[C, Q, R any](
 	ctx, cancel := context.WithTimeout(ctx, k.timeout)
 	defer cancel()
 	err = k.atAnyNode(ctx, func(*Endpoint) (err error) {
-		response, err = method(stub(k.conn), requireLeader(ctx), request)
+		response, err = method(stub(k.conn), k.withHeaders(ctx), request)
 		return err
 	})
 	return response, err
@@ -117,7 +122,7 @@ func (k *Client) Stream(
 
 	err := k.atAnyNode(streamCtx, func(n *Endpoint) error {
 		worked := false
-		err := run(requireLeader(streamCtx), k.conn, n.Addr, func() {
+		err := run(k.withHeaders(streamCtx), k.conn, n.Addr, func() {
 			worked, k.failures = true, 0
 			timeout.Stop()
 		})
@@ -149,19 +154,21 @@ func (k *Client) atAnyNode(ctx context.Context, call func(*Endpoint) error) erro
 			k.failures = 0
 			return nil
 		}
-		if !IsTransient(err) {
+		// Whether an undo passes a suspension depends on the node's port and version.
+		othersMayAdmit := k.isUndo && isDenial(err)
+		if !IsTransient(err) && !othersMayAdmit {
 			return classifyError(err)
 		}
 
 		reasons[k.current] = bestReason(ctx, n, reasons[k.current], err)
 
 		// Move to the next node. Once all nodes have failed, pause. Give up instead if the cause is
-		// a certificate at every node, since that will not change.
+		// a certificate or a denial at every node, since that will not change.
 		k.disconnect()
 		k.current = (k.current + 1) % len(k.nodes)
 		k.failures++
 		if k.failures%len(k.nodes) == 0 {
-			if allCertificatesRejected(reasons) {
+			if k.allRefuse(reasons) {
 				break
 			}
 			_ = syncutil.Sleep(ctx, RetryBackoff) // the loop checks ctx
@@ -194,14 +201,14 @@ func (k *Client) probe(ctx context.Context, n *Endpoint) (err error) {
 		}
 	}
 
-	ctx, cancel := context.WithTimeout(requireLeader(ctx), k.AttemptTimeout())
+	ctx, cancel := context.WithTimeout(k.withHeaders(ctx), k.AttemptTimeout())
 	defer cancel()
 	// Any key will do. The read only has to reach the leader.
 	read := &pb.RangeRequest{Key: []byte{0}, CountOnly: true}
 	r, err := pb.NewKVClient(k.conn).Range(ctx, read)
-	if errors.Is(err, rpctypes.ErrGRPCCorrupt) {
+	if errors.Is(err, rpctypes.ErrGRPCCorrupt) && !k.isUndo {
 		// The keyspace is fenced. It still serves some calls, such as a watch or a read of the
-		// past.
+		// past, but none of an undo.
 		read.Serializable = true
 		r, err = pb.NewKVClient(k.conn).Range(ctx, read)
 	}
@@ -238,8 +245,11 @@ func (k *Client) disconnect() {
 	}
 }
 
-// requireLeader returns a context whose calls fail at a node that knows no leader of the keyspace,
-// instead of waiting for one.
-func requireLeader(ctx context.Context) context.Context {
+// withHeaders returns the context for k's calls. They fail at a node that knows no leader of the
+// keyspace, instead of waiting for one.
+func (k *Client) withHeaders(ctx context.Context) context.Context {
+	if k.isUndo {
+		ctx = metadata.AppendToOutgoingContext(ctx, ops.UndoHeader, "true")
+	}
 	return metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
 }

@@ -18,6 +18,8 @@ type Endpoint struct {
 	TLS             *tls.Config // nil for plain text
 	// Options are added to those of every connection.
 	Options []grpc.DialOption
+	// isGuess says that neither the user nor the cluster has named Addr.
+	isGuess bool
 	// certErr is why the node's certificate was refused at the last handshake. gRPC passes on only
 	// the text of that error.
 	certErr atomic.Pointer[error]

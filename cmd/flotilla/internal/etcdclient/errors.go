@@ -13,6 +13,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
+const checkCertificate = "check the certificate: flotilla cert inspect FILE"
+
 // IsTransient reports whether a call that has failed with err may succeed at another node, or a
 // little later.
 func IsTransient(err error) bool {
@@ -76,7 +78,7 @@ func classifyError(err error) error {
 		return named(exit.Auth, "forbidden",
 			"the keyspace is missing, or needs a certificate or a password; for how to connect: flotilla keyspace show NAME")
 	case code == codes.PermissionDenied, code == codes.Unauthenticated:
-		return named(exit.Auth, "forbidden", "check the certificate: flotilla cert inspect FILE")
+		return named(exit.Auth, "forbidden", checkCertificate)
 	case code == codes.NotFound:
 		return named(exit.Precondition, "no_keyspace", "")
 	case code == codes.InvalidArgument, code == codes.OutOfRange:
@@ -92,10 +94,28 @@ func classifyError(err error) error {
 // certificateError wraps the reason why this client has rejected the certificate of a node.
 type certificateError struct{ error }
 
-// allCertificatesRejected reports whether every one of reasons is a certificateError.
-func allCertificatesRejected(reasons []error) bool {
-	return !slices.ContainsFunc(reasons, func(err error) bool {
-		return !exit.HasCause[certificateError](err)
+// isDenial reports whether a node has answered that the caller may not do what it has asked for.
+func isDenial(err error) bool { return status.Code(err) == codes.PermissionDenied }
+
+// withoutGuesses returns those of reasons, one for each of k.nodes, that say something about the
+// cluster. Any program may listen at a guessed port, so a failure there counts only if it is a
+// node's denial, or if all ports are guessed.
+func (k *Client) withoutGuesses(reasons []error) (telling []error) {
+	hasOnlyGuesses := len(k.unused) == 0 && !slices.ContainsFunc(k.nodes, func(n *Endpoint) bool { return !n.isGuess })
+	for i, err := range reasons {
+		if hasOnlyGuesses || !k.nodes[i].isGuess || isDenial(err) {
+			telling = append(telling, err)
+		}
+	}
+	return telling
+}
+
+// allRefuse reports whether every node has denied the call, or has shown a certificate that this
+// client rejects.
+func (k *Client) allRefuse(reasons []error) bool {
+	telling := k.withoutGuesses(reasons)
+	return len(telling) > 0 && !slices.ContainsFunc(telling, func(err error) bool {
+		return !exit.HasCause[certificateError](err) && !isDenial(err)
 	})
 }
 
@@ -108,7 +128,10 @@ func (k *Client) unavailableError(reasons []error) error {
 			lines = append(lines, fmt.Errorf("%s: %s", k.nodes[i].Addr, ErrorMessage(err)))
 		}
 	}
-	if slices.ContainsFunc(reasons, exit.HasCause[certificateError]) {
+	if slices.ContainsFunc(reasons, isDenial) {
+		return exit.Named(exit.Auth, "forbidden", errors.Join(lines...), checkCertificate)
+	}
+	if slices.ContainsFunc(k.withoutGuesses(reasons), exit.HasCause[certificateError]) {
 		return exit.Named(
 			exit.Auth,
 			"tls",
@@ -118,10 +141,13 @@ func (k *Client) unavailableError(reasons []error) error {
 		)
 	}
 
-	return exit.Named(
-		exit.Unavailable, "timeout", errors.Join(lines...),
-		"is a quorum up, and are these the ports of --etcd-listen? one without TLS needs --etcd-endpoints http://h:p; more time: --timeout",
-	)
+	hint := "is a quorum up, and are these the ports of --etcd-listen? " +
+		"one without TLS needs --etcd-endpoints http://h:p; more time: --timeout"
+	if len(k.unused) > 0 {
+		hint = "a node serves etcd's API without TLS; if this machine reaches that port, and the keys may be sent " +
+			"in plain text, give --etcd-endpoints " + k.unused[0]
+	}
+	return exit.Named(exit.Unavailable, "timeout", errors.Join(lines...), hint)
 }
 
 // NoSuchKey returns the error for a key that the keyspace does not have.

@@ -45,18 +45,23 @@ func Flags(timeoutHelp string, more ...cli.Flag) []cli.Flag {
 
 // EndpointFlags returns the flags that say how to reach the nodes' etcd ports.
 func EndpointFlags() []cli.Flag {
-	return slices.Concat(PortFlags(), []cli.Flag{
+	return slices.Concat(portFlags("the ports of a running dev"), []cli.Flag{
 		cmdline.Text("endpoints", "",
 			"nodes as for other commands, `h:p[,h:p]`; without --etcd-endpoints, their hosts are dialled at --etcd-port, and a URL as it is"),
 		cmdline.Text("tls-dir", "", "`DIR` with ca.crt, client.crt, client.key"),
 	})
 }
 
-// PortFlags returns those of EndpointFlags that a command lacks which has connect.Flags.
+// PortFlags returns the flags that WithUndo reads, besides connect.Flags.
 func PortFlags() []cli.Flag {
+	return portFlags("without --etcd-port, the cluster is asked")
+}
+
+// portFlags returns the flags about etcd ports. byDefault describes the default of the first.
+func portFlags(byDefault string) []cli.Flag {
 	return []cli.Flag{
 		cmdline.Text("etcd-endpoints", "",
-			"etcd ports of nodes, `h:p[,h:p]`, with http:// before one that has no TLS (default: the ports of a running dev)"),
+			"etcd ports of nodes, `h:p[,h:p]`, with http:// before one that has no TLS (default: "+byDefault+")"),
 		cmdline.Text(
 			"etcd-port",
 			strconv.Itoa(StandardPort),
@@ -85,27 +90,52 @@ func WithKeyspace(
 	if err := catalog.CheckKeyspaceName(name); err != nil && s.Given("keyspace") {
 		s.Invalid(s.Find("keyspace"), "%v", err)
 	}
-	return WithName(ctx, sh, s, name, fn)
+	k := newClient(sh, s, name)
+	nodes, err := ReadNodes(s)
+	if err != nil {
+		return err
+	}
+	return k.run(ctx, sh, s, nodes, fn)
 }
 
-// WithName is like WithKeyspace, with name in place of --keyspace.
-func WithName(
-	ctx context.Context,
+// WithUndo is like WithKeyspace, for an undo in the keyspace name of the cluster c. It asks c for
+// the etcd ports unless the settings name them, and its calls pass a suspension.
+func WithUndo(
+	c connect.Connection,
 	sh *shell.Shell,
 	s *cmdline.Settings,
 	name string,
 	fn func(context.Context, *Client) error,
 ) error {
-	k := &Client{
-		Name:    name,
-		Mode:    shell.ReadOutput(s, sh),
-		timeout: s.Duration("timeout", time.Millisecond, time.Hour),
-	}
+	k := newClient(sh, s, name)
 	nodes, err := ReadNodes(s)
 	if err != nil {
 		return err
 	}
+	given := len(nodes.ports)
+	nodes.askCluster(s, c, name)
+	// The ports that were added must not use up the time of the others.
+	k.ExtendTimeout(time.Duration(max(len(nodes.ports)-given, 0)) * baseAttemptTimeout)
+	k.isUndo, k.unused = true, nodes.unused
+	return k.run(c.BaseCtx, sh, s, nodes, fn)
+}
 
+func newClient(sh *shell.Shell, s *cmdline.Settings, name string) *Client {
+	return &Client{
+		Name:    name,
+		Mode:    shell.ReadOutput(s, sh),
+		timeout: s.Duration("timeout", time.Millisecond, time.Hour),
+	}
+}
+
+// run gives k the endpoints of nodes, and calls fn.
+func (k *Client) run(
+	ctx context.Context,
+	sh *shell.Shell,
+	s *cmdline.Settings,
+	nodes *Nodes,
+	fn func(context.Context, *Client) error,
+) error {
 	if err := loadOrRefuseCertificates(s, nodes, k.Name); err != nil {
 		return err
 	}

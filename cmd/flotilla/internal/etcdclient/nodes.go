@@ -42,6 +42,8 @@ const maxCABundleBytes = 4 << 20
 // A command calls ReadNodes, then LoadCertificates if NeedTLS says so, and then Endpoints.
 type Nodes struct {
 	ports []port
+	// unused has the URLs of the advertised ports that only the user may choose.
+	unused []string
 	// source can read Credentials again, after a renewal.
 	source *pki.Source
 	// Credentials is nil until LoadCertificates is called. If the credentials are valid for only
@@ -57,6 +59,13 @@ type port struct {
 	plain bool // without TLS
 	// etcdctlStyle is set if the port was given as a URL in --endpoints, as etcdctl takes it.
 	etcdctlStyle bool
+	// isGuess is set if only the host is known to be that of a node.
+	isGuess bool
+}
+
+func (p port) host() string {
+	host, _, _ := net.SplitHostPort(p.addr)
+	return host
 }
 
 // ReadNodes returns the nodes that the flags of EndpointFlags name. If they name none, it takes the
@@ -80,7 +89,7 @@ func (n *Nodes) NeedTLS() bool {
 // Endpoints returns the endpoint of a keyspace at each node.
 func (n *Nodes) Endpoints(keyspace string, options ...grpc.DialOption) (all []*Endpoint) {
 	for _, p := range n.ports {
-		e := &Endpoint{Addr: p.addr, Authority: keyspace + keyspaceDomain, Options: options}
+		e := &Endpoint{Addr: p.addr, Authority: keyspace + keyspaceDomain, Options: options, isGuess: p.isGuess}
 		if !p.plain {
 			e.TLS = n.tlsConfig(e)
 		}
@@ -98,7 +107,7 @@ func hasURLs(s *cmdline.Settings) bool { return strings.Contains(s.Text("endpoin
 // name may select a keyspace.
 func (n *Nodes) firstDNSHost() string {
 	for _, p := range n.ports {
-		host, _, _ := net.SplitHostPort(p.addr)
+		host := p.host()
 		if p.etcdctlStyle && host != "localhost" && net.ParseIP(host) == nil {
 			return host
 		}
@@ -156,12 +165,9 @@ func guessPorts(s *cmdline.Settings) (ports []port) {
 	etcdPort := strconv.FormatUint(s.Number("etcd-port", 1, math.MaxUint16), 10)
 	for _, endpoint := range s.Addresses("endpoints") {
 		host, _, _ := net.SplitHostPort(endpoint)
-		addr := net.JoinHostPort(host, etcdPort)
-		if !slices.ContainsFunc(ports, func(p port) bool { return p.addr == addr }) {
-			ports = append(ports, port{addr: addr})
-		}
+		ports = append(ports, port{addr: net.JoinHostPort(host, etcdPort), isGuess: true})
 	}
-	return ports
+	return withoutRepeats(ports)
 }
 
 // devPorts returns the etcd ports of the "flotilla dev" that runs in the working directory.

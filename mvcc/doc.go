@@ -79,6 +79,7 @@
 //	sort.go         ranges in another order than that of the keys
 //	rangestream.go  RangeStream, as a series of queries
 //	pairs.go        all pairs of a range, page by page, for commands that read a saved state
+//	written.go      what a range of revisions has written, for an undo that reads a saved state
 //	txn.go          Txn, and the bound on its work
 //	lease.go        granting, renewing, revoking and listing leases
 //	compaction.go   Compact, and the sweep that later removes the history from the file

@@ -10,7 +10,8 @@ import (
 	"flotilla/internal/format/mvccwire"
 )
 
-// changes answers q for keyspace "a", with a line for each key. Unless q has groups, all may be read.
+// changes answers q for keyspace "a", with a line for each key. Unless q has groups, all may be
+// read.
 func (c *cluster) changes(q ChangeQuery) (lines []string, doubt, err error) {
 	r := c.reader()
 	q.Name = "a"

@@ -97,7 +97,7 @@ func TestChangeSetFindsACompactedLaterWrite(t *testing.T) {
 }
 
 func TestChangeSetDoubtsWhatFollowsDamage(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")
 		c.apply(g, put("k", "v", 0))
 		check(t, c.ship(g, deleteAllKeys))

@@ -90,8 +90,8 @@ type KeyHistory struct {
 	// another site, or before a recovery that has lost them.
 	MayLackWrites bool
 	// Missing, unless it is nil, describes the first stretch of the period whose changes are not
-	// listed, or may not be. What precedes an EntryBegin or an EntryRestore does not count, nor does
-	// the time after the backup's end.
+	// listed, or may not be. What precedes an EntryBegin or an EntryRestore does not count, nor
+	// does the time after the backup's end.
 	Missing error
 
 	// Changes is the number of puts and deletions.
@@ -201,8 +201,8 @@ func (a *account) readKeyHistory(ctx context.Context, q KeyQuery, h *KeyHistory)
 	return nil
 }
 
-// judgeEnd is called when l is listed to its end. It sets h.Complete, and notes the changes that are
-// known to be missing between that end and until.
+// judgeEnd is called when l is listed to its end. It sets h.Complete, and notes the changes that
+// are known to be missing between that end and until.
 func (a *account) judgeEnd(ctx context.Context, l leg, until time.Time, h *KeyHistory) error {
 	complete, lost := timeAt(l.end.Last), error(nil)
 	if l.afterGap == nil {

@@ -76,6 +76,13 @@ func (a *account) findLaterWrites(ctx context.Context, set *ChangeSet) error {
 		case first+i == len(legs)-1:
 			return a.unreadableSince(complete.UnixMilli())
 		}
+		absence, err := a.absenceAtEnd(ctx, l.base.Group)
+		if err != nil {
+			return err
+		}
+		if absence != nil {
+			return fmt.Errorf("%w: %s was replaced while the backup was stopped or at another location", ErrNoMoment, q.Name)
+		}
 	}
 	return nil
 }

@@ -47,15 +47,16 @@ func (s *State) noteMillisecond() error {
 	return err
 }
 
-// checkMillisecond sets s.inexact if at must be exact, and is not. s is the result of replaying c up
-// to that time.
+// checkMillisecond sets s.inexact if at must be exact, and is not. s is the result of replaying c
+// up to that time.
 func (r *Reader) checkMillisecond(ctx context.Context, history *keyspaceHistory, c chain, s *State, at time.Time) error {
 	if !r.mustBeExact(at) {
 		return nil
 	}
 	before := s.beforeMillisecond
 	if c.base.Last >= at.UnixMilli() {
-		// The base may have writes of that millisecond, which only a replay from an earlier one shows.
+		// The base may have writes of that millisecond, which only a replay from an earlier one
+		// shows.
 		before = 0
 		m := Moment{Time: timeAt(at.UnixMilli() - 1)}
 		if earlier, found, _ := history.chainTo(m); found {

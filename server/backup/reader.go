@@ -49,8 +49,8 @@ type Source struct {
 	// Life selects one history of the cluster, if the bucket has several. It is the id of a Life, a
 	// prefix of that id, or LatestLife. It may be empty if there is only one.
 	Life string
-	// ExactTimes refuses a time that is finer than a millisecond, if the keyspace was written in that
-	// millisecond. Without it, a time includes all writes of its millisecond.
+	// ExactTimes refuses a time that is finer than a millisecond, if the keyspace was written in
+	// that millisecond. Without it, a time includes all writes of its millisecond.
 	ExactTimes bool
 }
 

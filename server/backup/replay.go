@@ -90,7 +90,8 @@ type State struct {
 	// precedesRecovery is the result of PrecedesRecovery.
 	precedesRecovery bool
 	// beforeMillisecond is the revision before the commands that share the millisecond of a time
-	// which must be exact, or 0. inexact, unless it is nil, says that the time selects no one state.
+	// which must be exact, or 0. inexact, unless it is nil, says that the time selects no one
+	// state.
 	beforeMillisecond int64
 	inexact           *MillisecondError
 }

@@ -43,8 +43,8 @@ func (x *past) endOf(h *backup.KeyHistory, until time.Time, shipped shipping) (e
 	case !x.isPresentLife:
 		end.isEarly, end.isUnconfirmed = !until.IsZero(), until.IsZero()
 	case h.Group == x.live.Group:
-		// The revision shows what no time could: that a busy keyspace was listed up to the moment at
-		// which the command began.
+		// The revision shows what no time could: that a busy keyspace was listed up to the moment
+		// at which the command began.
 		end.isEarly = !shipped.isAllIn(h.Group, h.Revision)
 	case x.group == 0 && x.live.Group != 0:
 		end.isEarly = true // The backup has no base yet of the keyspace that a restore has made.
@@ -65,8 +65,8 @@ func mayHaveMore(k protocol.KeyspaceStatus, revision int64) bool {
 	return k.Backup != nil && (k.Backup.Error != "" || k.Backup.Revision > revision)
 }
 
-// checkComplete returns the error with which "backup history" ends after it has printed h, or nil if
-// no change of the period can be missing.
+// checkComplete returns the error with which "backup history" ends after it has printed h, or nil
+// if no change of the period can be missing.
 func (x *past) checkComplete(h *backup.KeyHistory, end historyEnd) error {
 	incomplete := func(reason error, hint string) error {
 		return exit.Named(exit.Precondition, "incomplete", fmt.Errorf("the history is incomplete: %w", reason), hint)
@@ -82,7 +82,8 @@ func (x *past) checkComplete(h *backup.KeyHistory, end historyEnd) error {
 	case end.isEarly:
 		return incomplete(
 			fmt.Errorf("the backup is known to have the changes of %s only up to %s", x.name, formatTime(end.reach)),
-			"--until "+formatTime(end.reach)+" asks for no more; if the keyspace runs, 'flotilla status' says why its backup is behind")
+			"--until "+formatTime(end.reach)+" asks for no more; "+
+				"if the keyspace runs, 'flotilla status' says why its backup is behind")
 	}
 	return nil
 }

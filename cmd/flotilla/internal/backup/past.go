@@ -39,8 +39,8 @@ type past struct {
 	group wire.GroupID
 	// isOwn says that reader reads what the cluster uploads to.
 	isOwn bool
-	// isPresentLife says that reader reads the cluster's present life, so that a group's id means the
-	// same in both. With --from that may be a copy of the backup, or a former location.
+	// isPresentLife says that reader reads the cluster's present life, so that a group's id means
+	// the same in both. With --from that may be a copy of the backup, or a former location.
 	isPresentLife bool
 	// live describes the keyspace that has the name now. Its Group is 0 if there is none.
 	live ops.DescribedKeyspace
@@ -282,8 +282,8 @@ func (s shipping) isWorthWaiting(m backup.Moment) bool {
 	}
 }
 
-// isAllIn reports whether a backup that ends at a revision of a group has all that the live keyspace
-// had at the time s.at.
+// isAllIn reports whether a backup that ends at a revision of a group has all that the live
+// keyspace had at the time s.at.
 func (s shipping) isAllIn(group wire.GroupID, revision int64) bool {
 	return group == s.status.Group && !s.at.IsZero() && revision >= s.revision
 }

@@ -40,7 +40,8 @@ func readTime(s *cmdline.Settings, flag string) time.Time {
 	return at
 }
 
-// describeTime gives a time in UTC, as all output has it, and also in the zone in which it was read.
+// describeTime gives a time in UTC, as all output has it, and also in the zone in which it was
+// read.
 func describeTime(at time.Time) string {
 	text := formatTime(at)
 	if isFinerThanBackup(at) {

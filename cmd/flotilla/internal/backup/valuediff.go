@@ -120,8 +120,8 @@ func partLines(value []byte, start, end int, other []byte, isText bool) (lines [
 	return lines
 }
 
-// escapeText is like escape.Bytes, but does not quote a line for its quotes or backslashes, of which
-// JSON is full. It does quote a line whose end could not be seen.
+// escapeText is like escape.Bytes, but does not quote a line for its quotes or backslashes, of
+// which JSON is full. It does quote a line whose end could not be seen.
 func escapeText(line []byte) string {
 	text := string(line)
 	if text == "" || strings.HasSuffix(text, " ") || escape.Line(text) != text {

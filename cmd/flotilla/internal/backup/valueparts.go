@@ -18,15 +18,16 @@ const (
 	// contextBytes is how much is shown on each side of a change. Changes whose contexts would
 	// touch are one part.
 	contextBytes = 24
-	// compareBudget bounds the bytes that all passes over two values read, and passBytes is the least
-	// that a pass counts for. Once the budget is used up, the remaining parts stay coarse.
+	// compareBudget bounds the bytes that all passes over two values read, and passBytes is the
+	// least that a pass counts for. Once the budget is used up, the remaining parts stay coarse.
 	compareBudget, passBytes = 32 << 20, 64 << 10
 )
 
 // separators has the bytes after which a value is split, for each level. Single bytes come last.
 var separators = []string{"\n", "\n,; \x00"}
 
-// changedParts returns the parts in which a and b differ, in order. All bytes between them are equal.
+// changedParts returns the parts in which a and b differ, in order. All bytes between them are
+// equal.
 func changedParts(a, b []byte) []lcs.Diff {
 	c := comparison{a: a, b: b, budget: compareBudget}
 	c.refine(lcs.Diff{End: len(a), ReplEnd: len(b)}, 0)

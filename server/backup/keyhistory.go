@@ -230,12 +230,6 @@ func (a *account) judgeEnd(ctx context.Context, l leg, until time.Time, h *KeyHi
 	if absence != nil {
 		h.lacks("%s was deleted or replaced after %s, while the backup was stopped or at another location", name, end)
 	}
-	// A keyspace that was replaced has kept its last state until the next one got the name.
-	if i := slices.Index(a.histories, l.history); i >= 0 && i+1 < len(a.histories) && absence == nil {
-		if next := a.histories[i+1].ofKind(records.KindBase); len(next) > 0 && until.UnixMilli() < next[0].First {
-			h.Complete = cmp.Or(until, complete)
-		}
-	}
 	return err
 }
 

@@ -90,6 +90,7 @@ func TestOnlyTheUndoOfAnAdministratorPassesASuspension(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, dir := asUndo(t.Context()), t.TempDir()
 		log := mustValue(audit.Open(dir, audit.Options{}))
+		defer log.Close()
 		c := etcdtest.Simulate(t, etcdtest.Options{
 			TLS:    true,
 			Server: func(c *etcd.Config) { c.Passwords, c.Audit = true, log },

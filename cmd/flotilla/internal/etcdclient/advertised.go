@@ -81,9 +81,9 @@ func parseAdvertised(urls []string) (secure, plain []port) {
 
 // orderSecure returns the advertised ports and the guesses, with the likeliest first:
 //  1. the advertised ports at the hosts of the guesses, which this machine is known to reach;
-//  2. the guesses' other hosts, which may be nodes under another name, at the first advertised
-//     port number;
-//  3. the guesses;
+//  2. the guesses;
+//  3. their other hosts, which may be nodes under another name, at the first advertised port
+//     number;
 //  4. the other advertised ports.
 func orderSecure(advertised, guesses []port) []port {
 	hasHost := func(ports []port, host string) bool {
@@ -104,7 +104,7 @@ func orderSecure(advertised, guesses []port) []port {
 			renamed = append(renamed, port{addr: net.JoinHostPort(guess.host(), number), isGuess: true})
 		}
 	}
-	return slices.Concat(known, renamed, guesses, others)
+	return slices.Concat(known, guesses, renamed, others)
 }
 
 // withoutRepeats keeps the first port at each address.

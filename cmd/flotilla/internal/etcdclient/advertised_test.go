@@ -22,10 +22,10 @@ func TestAdvertisedPortsAreMergedWithTheGuesses(t *testing.T) {
 		},
 		"a node under another name": {
 			hosts: "a", advertised: "https://[fd00::1]:2479",
-			want: "a:2479 a:2379 [fd00::1]:2479",
+			want: "a:2379 a:2479 [fd00::1]:2479",
 		},
-		"a wildcard":      {hosts: "a", advertised: "https://0.0.0.0:2479", want: "a:2479 a:2379"},
-		"a load balancer": {hosts: "a", advertised: "https://lb https://lb", want: "a:443 a:2379 lb:443"},
+		"a wildcard":      {hosts: "a", advertised: "https://0.0.0.0:2479", want: "a:2379 a:2479"},
+		"a load balancer": {hosts: "a", advertised: "https://lb https://lb", want: "a:2379 a:443 lb:443"},
 		"many nodes": {
 			hosts:      "z",
 			advertised: "https://a:1 https://b:1 https://c:1 https://d:1 https://e:1 https://f:1 https://z:1",

@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"maps"
 	"slices"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/operator/undo"
@@ -81,10 +83,15 @@ type meter struct {
 	requests, pairs int
 }
 
-func (m *meter) Range(ctx context.Context, q *pb.RangeRequest) (*pb.RangeResponse, error) {
-	r, err := m.keyspace.Range(ctx, q)
-	m.requests, m.pairs = m.requests+1, m.pairs+len(r.GetKvs())
-	return r, err
+func (m *meter) Pages(ctx context.Context, keys mvccwire.KeyRange) iter.Seq2[[]*mvccpb.KeyValue, error] {
+	return func(yield func([]*mvccpb.KeyValue, error) bool) {
+		for page, err := range m.keyspace.Pages(ctx, keys) {
+			m.requests, m.pairs = m.requests+1, m.pairs+len(page)
+			if !yield(page, err) {
+				return
+			}
+		}
+	}
 }
 
 func (m *meter) Txn(ctx context.Context, q *pb.TxnRequest) (*pb.TxnResponse, error) {

@@ -63,9 +63,6 @@ func (x *undoer) run() error {
 	if err := x.checkWritable(nil); err != nil {
 		return err
 	}
-	if _, err := x.etcd.Range(x.BaseCtx, &pb.RangeRequest{Key: []byte{0}, CountOnly: true}); err != nil {
-		return err
-	}
 	plan, err := x.compare()
 	if err != nil {
 		return err

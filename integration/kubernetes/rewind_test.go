@@ -92,7 +92,7 @@ func TestUndo(t *testing.T) {
 		return err
 	})
 	must(t, p.fill(ctx, "shop", "shop", 0, objects))
-	before := time.Now()
+	before := time.Now().Truncate(time.Millisecond)
 	testbed.Sleep(ctx, time.Second)
 
 	must(t, p.ConfigMaps("shop").DeleteCollection(ctx, meta.DeleteOptions{}, meta.ListOptions{}))

@@ -38,11 +38,11 @@ func history(ctx context.Context, c *cluster) error {
 		return err
 	}
 
-	since := time.Now().Format(time.RFC3339Nano)
+	since := time.Now().Truncate(time.Millisecond).Format(time.RFC3339Nano)
 	if err := fill(ctx, clients[0], keys, valueSize); err != nil {
 		return err
 	}
-	at := time.Now().Format(time.RFC3339Nano)
+	at := time.Now().Truncate(time.Millisecond).Format(time.RFC3339Nano)
 	testbed.Sleep(ctx, time.Second)
 	mistake, err := c.deleteAndShip(ctx, clients[0], lostPrefix)
 	if err != nil {

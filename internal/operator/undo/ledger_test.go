@@ -68,7 +68,7 @@ func (l *ledger) randomWrites(n int) (writes []*pb.RequestOp) {
 	for _, i := range l.random.Perm(ledgerKeys)[:n] {
 		key := fmt.Append(nil, i%3, "/", i)
 		write := &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: key}}}
-		if value := l.random.IntN(4); value > 0 {
+		if value := l.random.IntN(3); value > 0 {
 			write.Request = &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key, Value: fmt.Append(nil, value)}}
 		}
 		writes = append(writes, write)
@@ -198,7 +198,7 @@ func TestUndoOfAChangeAgreesWithTheWriters(t *testing.T) {
 				testenv.Must(t, err)
 
 				// The range may also cover an earlier undo.
-				last := max(2, l.revision()-l.random.Int64N(4))
+				last := max(2, l.revision()-l.random.Int64N(10))
 				first := max(2, last-l.random.Int64N(5))
 				u, n := l.undoAndCheck(first, last, []string{"", "", "1/"}[l.random.IntN(3)])
 				undone, late = undone+u, late+n

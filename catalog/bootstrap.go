@@ -67,6 +67,7 @@ func (s *View) validateShared() error {
 		validSwaps(s),
 		validTenures(s),
 		validProvenance(s),
+		validFollowers(s),
 		validBackup(s),
 		validMissing(s),
 		validTenants(s),

@@ -82,6 +82,9 @@ const (
 	kindReuseName = 64
 
 	kindCorrectRevocation = 65
+
+	kindAddFollower     = 67
+	kindReleaseFollower = 68
 )
 
 // readers maps each kind to the function that decodes it. The function's second argument is the
@@ -135,6 +138,9 @@ var readers = map[uint64]func(*wire.Reader, int) Change{
 	kindReuseName:       read[ReuseName],
 
 	kindCorrectRevocation: read[CorrectRevocation],
+
+	kindAddFollower:     read[AddFollower],
+	kindReleaseFollower: read[ReleaseFollower],
 }
 
 // Change is one command of group 0, which changes the catalog. Only types of this package

@@ -55,6 +55,7 @@
 //	tenure_level8.go       keyspaces that have lost it below upgrade level 9
 //	tenant.go              the id of a tenant, which outlasts restores
 //	provenance.go          whose data a keyspace begins with
+//	follower.go            the other clusters that have copied keyspaces
 //	reservation.go         names that are reserved for their tenants; reservations.go: their table
 //	reservation_level9.go  names that were lost below upgrade level 10
 //	reservation_level10.go names that were lifted or forgotten below upgrade level 11

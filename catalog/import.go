@@ -121,6 +121,9 @@ func (c EndImport) apply(s *pendingView, _ wire.Term) Result {
 		g, _ := s.FindGroup(c.ID)
 		s.putGroup(g.setAside(g.Name, c.Until))
 	} else if c.Made {
+		if g, _ := s.FindGroup(c.ID); i.Provenance.IsUntraced() && s.markUntraced(&g) {
+			s.putGroup(g)
+		}
 		s.beginTenure(i.Name, i.ID, c.At, false)
 	}
 	return Result{Done, s.Topology.Version}

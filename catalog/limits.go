@@ -76,6 +76,10 @@ const (
 	maxReservationBytes = 5 << 20
 	// MaxCopySources bounds Group.CopyOf.
 	MaxCopySources = 64
+	// MaxFollowers bounds Group.Followers, and MaxFollowed their tenants together. They keep the list
+	// below 300 KB, since each change writes all of it.
+	MaxFollowers = 64
+	MaxFollowed  = 30_000
 	// revocationMargin is how many seconds a revocation is kept after its certificate has expired.
 	// A node whose clock is behind would still accept that certificate.
 	revocationMargin = 24 * 60 * 60
@@ -157,6 +161,8 @@ var codec = record.Codec{Limits: record.Limits{
 	"former":      maxFormerNames,
 	"page":        maxPageBytes,
 	"copies":      MaxCopySources,
+	"followers":   MaxFollowers,
+	"followed":    MaxFollowed,
 	"missing":     maxMissing,
 	"hint":        maxMissingValue,
 	"urls":        maxURLs,

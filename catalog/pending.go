@@ -132,7 +132,9 @@ func (g *Group) equal(o *Group) bool {
 		g.Machine == o.Machine &&
 		g.Last.equal(&o.Last) &&
 		g.Lineage == o.Lineage &&
-		equalLists(g.CopyOf, o.CopyOf)
+		equalLists(g.CopyOf, o.CopyOf) &&
+		g.UntracedAt == o.UntracedAt &&
+		slices.EqualFunc(g.Followers, o.Followers, Follower.equal)
 }
 
 // equalMembers compares two memberships. It ignores the outgoing voters, so neither may be a joint

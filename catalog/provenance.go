@@ -96,6 +96,35 @@ func (s *pendingView) recordProvenance(g *Group, p Provenance) {
 		g.Lineage = p.Lineage
 	}
 	g.CopyOf = p.Sources(g.CopyOf, g.Tenant)
+	for source := range s.Live() {
+		if source.UntracedAt > g.UntracedAt && source.TenantID(s.Identity.ClusterID) == p.Tenant {
+			g.UntracedAt = source.UntracedAt
+		}
+	}
+}
+
+// IsUntraced reports whether data with this provenance may be any tenant's, like that of a file
+// which names none. It is exported for flotilla's own packages.
+func (p Provenance) IsUntraced() bool { return p.Tenant == 0 && !p.Follows }
+
+// markUntraced notes in the row g that its group has brought in data of unknown origin. It reports
+// false for a group that is no keyspace, and below upgrade level 11.
+func (s *pendingView) markUntraced(g *Group) bool {
+	if g.Name == "" || s.Level() < level.Version11 {
+		return false
+	}
+	g.UntracedAt = g.ID
+	return true
+}
+
+// markAllUntraced is for a catalog that comes from below upgrade level 10, where a copy looks like
+// any other keyspace.
+func (s *pendingView) markAllUntraced() {
+	for i := range s.Groups {
+		if g := s.Groups[i]; s.markUntraced(&g) {
+			s.putGroup(g)
+		}
+	}
 }
 
 // Sources returns Group.CopyOf for a keyspace of the tenant own that has the sources earlier, and
@@ -121,6 +150,9 @@ func validProvenance(s *View) error {
 		g := &s.Groups[i]
 		if (g.Lineage != 0 || len(g.CopyOf) > 0) && (g.Name == "" || s.Level() < level.Version10) {
 			return fmt.Errorf("group %d has a lineage or sources, but is no keyspace at level 10", g.ID)
+		}
+		if g.UntracedAt != 0 && (g.Name == "" || s.Level() < level.Version11) {
+			return fmt.Errorf("group %d has data of unknown origin, but is no keyspace at level 11", g.ID)
 		}
 	}
 	return nil

@@ -1,8 +1,10 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"slices"
+	"time"
 
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
@@ -13,13 +15,22 @@ import (
 
 // Origins says whose data each keyspace in the backup has. A keyspace that no readable catalog has
 // gets only its group and its names. Recorded is false if the newest catalog is known to be below
-// upgrade level 10. It is exported for flotilla's own packages.
+// upgrade level 10. The keyspaces from below that level are marked as untraced.
+//
+// It is exported for flotilla's own packages.
 func (r *Reader) Origins(ctx context.Context) (ops.Origins, error) {
 	a, err := r.readAccount(ctx, question{names: everyName, need: wholeHistory})
 	if err != nil {
 		return ops.Origins{}, err
 	}
 	all := ops.Origins{Recorded: a.newest.View == nil || a.newest.Level() >= level.Version10}
+	firstTraced, err := a.firstTracedGroup(ctx)
+	if err != nil {
+		return ops.Origins{}, err
+	}
+	if a.newest.View != nil {
+		all.Followers, all.RecordsFollowers = a.newest.Followers(), a.newest.Level() >= level.Version11
+	}
 	// The catalog that has one deleted keyspace often has many. Noting all of them saves a search
 	// for each.
 	known := map[wire.GroupID]ops.Origin{}
@@ -27,7 +38,11 @@ func (r *Reader) Origins(ctx context.Context) (ops.Origins, error) {
 		for g := range c.Live() {
 			// A successor gets its sources together with its name.
 			if _, isKnown := known[g.ID]; !isKnown && g.Stage() != stage.Building {
-				known[g.ID] = ops.OriginOf(g, a.Cluster())
+				origin := ops.OriginOf(g, a.Cluster())
+				if g.ID < firstTraced || c.Level() < level.Version10 {
+					origin.UntracedAt = max(origin.UntracedAt, g.ID)
+				}
+				known[g.ID] = origin
 			}
 		}
 	}
@@ -56,47 +71,64 @@ func (r *Reader) Origins(ctx context.Context) (ops.Origins, error) {
 	return all, nil
 }
 
-// FindPurged returns what the saved catalogs say of a keyspace of this name that has no data left.
-// It is the one of this group, or else the last of this tenant. The result is zero if no catalog
-// that can be read has it. It is exported for flotilla's own packages.
-func (r *Reader) FindPurged(ctx context.Context, name string, group wire.GroupID, tenant uint64) (Namesake, error) {
-	a, err := r.readAccount(ctx, question{need: wholeHistory})
-	if err != nil || a.newest.View == nil {
-		return Namesake{}, err
+// firstTracedGroup returns the first id that was free in the last catalog below upgrade level 10,
+// or 0 if the backup has no such catalog that can be read.
+func (a *account) firstTracedGroup(ctx context.Context) (wire.GroupID, error) {
+	if a.newest.View == nil {
+		return 0, nil
 	}
-	var row savedRow
-	if group != 0 {
-		row, err = a.lastRow(ctx, records.HistoryID{Name: name, Group: group})
-	} else {
-		row, err = a.searchTenant(ctx, tenant)
+	isTraced := func(c savedCatalog) bool { return c.Level() >= level.Version10 }
+	last, _, err := a.catalogsAround(ctx, a.usableCatalogs(), a.newest, isTraced)
+	switch {
+	case err != nil && !isPieceError(err):
+		return 0, err
+	case err != nil || isTraced(last):
+		return 0, nil
 	}
-	if err != nil && !isPieceError(err) {
-		return Namesake{}, err
-	}
-	return Namesake{Group: row.ID, Tenant: a.tenantOf(&row), Lineage: row.Lineage}, nil
+	return last.NextGroupID(), nil
 }
 
-// searchTenant returns the newest saved row of a tenant, or the zero row.
-func (a *account) searchTenant(ctx context.Context, tenant uint64) (savedRow, error) {
-	catalogs := a.usableCatalogs()
+// PastKeyspace is a keyspace that a saved catalog has. It is exported for flotilla's own packages.
+type PastKeyspace struct {
+	ops.Origin
+	// GoneBy is the time of a later catalog that no longer has it, or zero if there is none.
+	GoneBy time.Time
+}
+
+// PastKeyspaces returns the last row of each keyspace in the saved catalogs that can be read, also
+// of those whose data has left the backup. They are sorted by group. It reads a catalog for each
+// deletion. It is exported for flotilla's own packages.
+func (r *Reader) PastKeyspaces(ctx context.Context) (all []PastKeyspace, _ error) {
+	a, err := r.readAccount(ctx, question{need: wholeHistory})
+	if err != nil || a.newest.View == nil {
+		return nil, err
+	}
+	catalogs, isKnown := a.usableCatalogs(), map[records.HistoryID]bool{}
+	var later time.Time
 	for i, stored := range slices.Backward(catalogs) {
 		if !mayPrecedeDeletion(catalogs, i) {
+			later = time.UnixMilli(stored.Last)
 			continue
 		}
 		c, err := a.readOlderCatalog(ctx, stored)
 		if isPieceError(err) {
 			continue
 		} else if err != nil {
-			return savedRow{}, err
+			return nil, err
 		}
+
 		for g := range c.Live() {
-			if g.Name != "" && g.TenantID(a.Cluster()) == tenant {
-				return savedRow{Group: *g, in: c}, nil
+			id := records.HistoryID{Name: g.OwnName(), Group: g.ID}
+			if g.Name == "" || g.Stage() == stage.Building || isKnown[id] {
+				continue
 			}
+			isKnown[id] = true
+			k := PastKeyspace{Origin: ops.OriginOf(g, a.Cluster()), GoneBy: later}
+			k.Deleted = k.Deleted || isDeleted(a.newest.View, g.ID)
+			all = append(all, k)
 		}
-		if c.Level() < level.Version10 {
-			break // No earlier row has a lineage.
-		}
+		later = time.UnixMilli(c.savedAt)
 	}
-	return savedRow{}, nil
+	slices.SortStableFunc(all, func(a, b PastKeyspace) int { return cmp.Compare(a.Group, b.Group) })
+	return all, nil
 }

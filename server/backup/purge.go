@@ -85,7 +85,8 @@ func (r *Reader) OtherLives(ctx context.Context) (ids []string, _ error) {
 // Purge permanently removes the data of the keyspaces with the groups ids from the backup, under
 // every name that they have had. The caller must make sure that the keyspaces are deleted. Purge
 // needs no decryption key, and can be repeated after any error. If a pack cannot be read, Purge
-// removes everything else and returns an error that names the pack.
+// removes everything else and returns an error that names the pack. A versioned bucket keeps what
+// Purge deletes, until its noncurrent versions expire.
 func (r *Reader) Purge(ctx context.Context, ids []wire.GroupID) (done Purged, _ error) {
 	// Drop the records first, because after an interruption they would show the deleted objects as
 	// lost. That needs space, which a full bucket has only later, so the last pass does it again.

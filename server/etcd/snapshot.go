@@ -20,6 +20,9 @@ func (c *call) snapshot() error {
 	if _, err := answerOf(c.read(mvccwire.Request(mvccwire.OpSummary, nil), linearizableRead, noExtraTime)); err != nil {
 		return err
 	}
+	if err := c.recordFollowerOfSnapshot(); err != nil {
+		return err
+	}
 
 	file, err := c.server.node.Snapshot(c.ctx, c.keyspace.id)
 	if err != nil {

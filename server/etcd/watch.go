@@ -106,6 +106,7 @@ func (c *call) watch() error {
 		return status.Errorf(codes.Unavailable, "flotilla: cannot watch at this node: %v", err)
 	}
 	defer feed.Release()
+	c.recordFollowerOfWatch()
 
 	w := &watchCall{
 		call:        c,

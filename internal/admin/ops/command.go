@@ -38,6 +38,8 @@ var limits = record.Limits{
 	"note":       48,
 	"page":       32 << 10,
 	"copies":     catalog.MaxCopySources,
+	"followers":  catalog.MaxFollowers,
+	"followed":   catalog.MaxFollowed,
 }
 
 var (

@@ -32,6 +32,10 @@ type Origins struct {
 	More      bool
 	// Recorded is false below upgrade level 10, where a copy looks like any other keyspace.
 	Recorded bool
+	// Followers are the other clusters that have copied keyspaces. Only the first reply has them.
+	// RecordsFollowers is false below upgrade level 11.
+	Followers        []catalog.Follower `max:"followers" record:",optional"`
+	RecordsFollowers bool               `record:",optional"`
 }
 
 // OriginsPerReply keeps a reply with the longest names and lists below MaxReplyBytes.
@@ -46,6 +50,8 @@ type Origin struct {
 	Tenant, Lineage uint64
 	CopyOf          []uint64 `max:"copies"`
 	Deleted         bool
+	// UntracedAt is catalog.Group.UntracedAt.
+	UntracedAt wire.GroupID `record:",optional"`
 }
 
 // OriginOf returns the Origin of the keyspace g in the given cluster.
@@ -58,7 +64,30 @@ func OriginOf(g *catalog.Group, cluster wire.ClusterID) Origin {
 		Lineage: g.LineageID(cluster),
 		CopyOf:  g.CopyOf,
 		Deleted: g.Stage() == stage.Deleting,
+
+		UntracedAt: g.UntracedAt,
 	}
+}
+
+// OriginsIn returns the Origin of each keyspace in v, in no order.
+func OriginsIn(v *catalog.View) (all []Origin) {
+	for g := range v.Live() {
+		if g.Name != "" {
+			all = append(all, OriginOf(g, v.Identity.ClusterID))
+		}
+	}
+	// A copy that is still being made will outlast its source too.
+	for _, i := range v.Imports {
+		o := Origin{Group: i.ID, Name: i.Name, OwnName: i.Name}
+		if p := i.Provenance; p.Tenant != 0 {
+			o.CopyOf = p.Sources(nil, 0)
+			all = append(all, o)
+		} else if p.IsUntraced() && i.Name != "" && !stage.MayBeTemporary(i.Name) {
+			o.UntracedAt = i.ID
+			all = append(all, o)
+		}
+	}
+	return all
 }
 
 // AllOrigins calls ListOrigins until it has all keyspaces.
@@ -70,6 +99,9 @@ func AllOrigins(ctx context.Context, c Sender, onlyCopies bool) (all Origins, _ 
 			return Origins{}, err
 		}
 		all.Keyspaces, all.Recorded = append(all.Keyspaces, page.Keyspaces...), page.Recorded
+		if q.After == 0 {
+			all.Followers, all.RecordsFollowers = page.Followers, page.RecordsFollowers
+		}
 		if !page.More || len(page.Keyspaces) == 0 {
 			return all, nil
 		}

@@ -100,6 +100,27 @@ type StandbyPlan struct {
 // request is the Digest that the standby already has, if any.
 const SiteMethod = "/flotilla.Site/Describe"
 
+// OrphansMethod is the gRPC method of the etcd port with which a standby tells its source which
+// deleted tenants it has no data of. The reply has those that were recorded for it until then. Both
+// are Orphans.
+const OrphansMethod = "/flotilla.Site/SettleOrphans"
+
+// Orphans are the lineages of tenants that a source has deleted, and that the standby with this
+// Life has copied.
+type Orphans struct {
+	Life    uint64
+	Tenants []uint64 `max:"followed"`
+}
+
+// Encode returns a request or a reply of OrphansMethod.
+func (o Orphans) Encode() []byte { return siteCodec.Marshal(&o) }
+
+// DecodeOrphans reads what Orphans.Encode returns.
+func DecodeOrphans(encoded []byte) (o Orphans, _ error) {
+	err := siteCodec.Unmarshal(encoded, &o)
+	return o, err
+}
+
 // Site is the description of a cluster that its standby reads. It is made from one state of the
 // cluster's catalog.
 type Site struct {

@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/xml"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/minio/minio-go/v7"
@@ -32,6 +33,7 @@ type rule struct {
 	}
 	Expiration, AllVersionsExpiration struct{ Days, Date string }
 	Transition                        []struct{ StorageClass storage.Class }
+	NoncurrentVersionExpiration       struct{ NoncurrentDays, NewerNoncurrentVersions int }
 
 	// Google has only these two fields. All its storage classes can be read directly.
 	Action    struct{ Delete *struct{} }
@@ -41,6 +43,8 @@ type rule struct {
 type filter struct {
 	Prefix string
 	Tag    []struct{ Key string }
+
+	ObjectSizeGreaterThan, ObjectSizeLessThan int64
 }
 
 // googleCondition has those conditions of a rule that can rule out the objects of a backup. An
@@ -58,6 +62,18 @@ var _ storage.RuleReader = (*s3)(nil)
 // HarmfulRules implements storage.RuleReader. It returns the S3 bucket's lifecycle rules that would
 // delete objects below folder, or move them to an archive from which they cannot be read directly.
 func (b *s3) HarmfulRules(ctx context.Context, folder string) (harmful []storage.Rule, _ error) {
+	rules, err := b.lifecycleRules(ctx)
+	for _, r := range rules {
+		if r.Action.Delete != nil && r.Condition.appliesBelow(b.prefix+folder) {
+			harmful = append(harmful, storage.Rule{ID: r.ID})
+		} else if (r.expires() || r.archives()) && r.appliesBelow(b.prefix+folder) {
+			harmful = append(harmful, storage.Rule{ID: r.ID, Archives: r.archives()})
+		}
+	}
+	return harmful, err
+}
+
+func (b *s3) lifecycleRules(ctx context.Context) ([]rule, error) {
 	var document bytes.Buffer
 	err := b.do(ctx, func() error {
 		_, err := b.client.GetBucketLifecycle(context.WithValue(ctx, rulesKey{}, &document), b.name)
@@ -72,16 +88,30 @@ func (b *s3) HarmfulRules(ctx context.Context, folder string) (harmful []storage
 	if err := xml.Unmarshal(document.Bytes(), &config); err != nil {
 		return nil, err
 	}
-
-	for _, r := range config.Rule {
-		if r.Action.Delete != nil && r.Condition.appliesBelow(b.prefix+folder) {
-			harmful = append(harmful, storage.Rule{ID: r.ID})
-		} else if (r.expires() || r.archives()) && r.appliesBelow(b.prefix+folder) {
-			harmful = append(harmful, storage.Rule{ID: r.ID, Archives: r.archives()})
-		}
-	}
-	return harmful, nil
+	return config.Rule, nil
 }
+
+// noncurrentDays returns after how many days r expires every noncurrent version below a folder. It
+// returns 0 if r spares any.
+func (r *rule) noncurrentDays(folder string) int {
+	covers := func(prefix string) bool { return strings.HasPrefix(folder, prefix) }
+	if c := r.Condition; r.Action.Delete != nil {
+		if c.NumberOfNewerVersions > 0 || (len(c.Prefixes) > 0 && !slices.ContainsFunc(c.Prefixes, covers)) {
+			return 0
+		}
+		days, _ := strconv.Atoi(c.DaysSinceNoncurrentTime)
+		return days
+	}
+
+	and, expiration := r.Filter.And, r.NoncurrentVersionExpiration
+	sparesSome := expiration.NewerNoncurrentVersions > 0 || and.limitsSize() || r.Filter.limitsSize()
+	if sparesSome || !r.appliesBelow(folder) || !covers(cmp.Or(and.Prefix, r.Filter.Prefix, r.Prefix)) {
+		return 0
+	}
+	return expiration.NoncurrentDays
+}
+
+func (f filter) limitsSize() bool { return f.ObjectSizeGreaterThan > 0 || f.ObjectSizeLessThan > 0 }
 
 func (r *rule) expires() bool {
 	isSet := func(days string) bool { return days != "" && days != "0" }

@@ -133,8 +133,9 @@ func (c checkingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		document.Reset() // It may have the answer to an earlier try.
 		resp.Body = readCloser{io.TeeReader(io.LimitReader(resp.Body, maxRulesBytes), document), resp.Body}
 	}
-	// Check only successful listings. S3's request for a listing has the parameter list-type.
-	if err != nil || resp.StatusCode != http.StatusOK || !r.URL.Query().Has("list-type") {
+	// Check only successful listings. S3's request for one has the parameter list-type or versions.
+	query := r.URL.Query()
+	if err != nil || resp.StatusCode != http.StatusOK || (!query.Has("list-type") && !query.Has("versions")) {
 		return resp, err
 	}
 	defer resp.Body.Close()
@@ -143,7 +144,9 @@ func (c checkingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 	// Every real page has the element IsTruncated.
-	if !bytes.Contains(page, []byte("IsTruncated>")) {
+	// A server that knows no versions may answer with an ordinary listing, which would hide them.
+	lacksVersions := query.Has("versions") && bytes.Contains(page, []byte("<Contents>"))
+	if !bytes.Contains(page, []byte("IsTruncated>")) || lacksVersions {
 		return nil, errors.New("the endpoint's answer is not an S3 listing")
 	}
 	resp.Body = io.NopCloser(bytes.NewReader(page))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"strconv"
 	"sync"
 	"time"
 
@@ -22,6 +23,10 @@ import (
 // follow B and then take over from it, C would stop the writes at B only, while A went on taking
 // writes. So B refuses reads that carry this header.
 const LinkHeader = "flotilla-link"
+
+// FollowerHeader is the gRPC metadata key with Config.Follower, in hexadecimal. By it a flotilla
+// source tells the clusters apart that have copies of its keyspaces.
+const FollowerHeader = "flotilla-follower"
 
 // ForClients is the value of LinkHeader in a request whose answer the link passes on to its own
 // clients. A fenced keyspace refuses it like a client's, while it answers the link's own reads. A
@@ -122,6 +127,9 @@ func (s *session) outgoing(ctx context.Context) context.Context {
 	md := metadata.Pairs(rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader, LinkHeader, "true")
 	if s.forClients {
 		md.Set(LinkHeader, ForClients)
+	}
+	if life := s.member.cluster.cfg.Follower; life != 0 {
+		md.Set(FollowerHeader, strconv.FormatUint(life, 16))
 	}
 	if s.login != nil && s.login.token != "" {
 		md.Set(rpctypes.TokenFieldNameGRPC, s.login.token)

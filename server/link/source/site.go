@@ -101,9 +101,33 @@ func (c *Client) Site(ctx context.Context, known []byte) (_ *ops.Site, worst err
 	return nil, worst
 }
 
-// site reads the description from the session's member. Other calls go through session.run, which
-// first logs in and identifies the source. site skips those steps, because they need a keyspace.
-func (s *session) site(ctx context.Context, known []byte) (_ *ops.Site, err error) {
+// site reads the description from the session's member.
+func (s *session) site(ctx context.Context, known []byte) (*ops.Site, error) {
+	encoded, err := s.callSite(ctx, ops.SiteMethod, known)
+	if err != nil {
+		return nil, err
+	}
+	site, err := ops.DecodeSite(encoded)
+	if err != nil {
+		return nil, s.member.errorf(Failed, "its description cannot be read: %w", err)
+	}
+	return site, nil
+}
+
+// SettleOrphans calls ops.OrphansMethod at the preferred member. The client's URLs must name no
+// keyspace.
+func (c *Client) SettleOrphans(ctx context.Context, erased ops.Orphans) (ops.Orphans, error) {
+	s := &session{member: c.members[int(c.cluster.preferred.Load())%len(c.members)], timeout: failoverTimeout}
+	encoded, err := s.callSite(ctx, ops.OrphansMethod, erased.Encode())
+	if err != nil {
+		return ops.Orphans{}, err
+	}
+	return ops.DecodeOrphans(encoded)
+}
+
+// callSite calls a method of the whole cluster. Other calls go through session.run, which first
+// logs in and identifies the source. callSite skips those steps, because they need a keyspace.
+func (s *session) callSite(ctx context.Context, method string, request []byte) (reply []byte, err error) {
 	dialing, cancel := context.WithTimeout(ctx, s.timeout)
 	s.conn, err = s.member.connect(dialing)
 	cancel()
@@ -112,17 +136,9 @@ func (s *session) site(ctx context.Context, known []byte) (_ *ops.Site, err erro
 	}
 	defer s.member.release(s.conn)
 
-	var encoded []byte
-	if err := s.withTimeout(siteTimeout).invoke(ctx, ops.SiteMethod, known, &encoded); err != nil {
-		if statusIn(err).Code() == codes.Unimplemented {
-			err = s.member.errorf(Unsupported, "it is not the etcd port of a flotilla cluster: follow an etcd with `flotilla keyspace follow`")
-		}
-		return nil, err
+	err = s.withTimeout(siteTimeout).invoke(ctx, method, request, &reply)
+	if err != nil && statusIn(err).Code() == codes.Unimplemented {
+		err = s.member.errorf(Unsupported, "it is not the etcd port of a flotilla cluster: follow an etcd with `flotilla keyspace follow`")
 	}
-
-	site, err := ops.DecodeSite(encoded)
-	if err != nil {
-		return nil, s.member.errorf(Failed, "its description cannot be read: %w", err)
-	}
-	return site, nil
+	return reply, err
 }

@@ -27,6 +27,7 @@
 //	adopt.go       letting the links of a restored cluster fence again
 //	copies.go      the queue of links to make
 //	orphans.go     marking the copies whose originals were deleted
+//	erased.go      telling the source which of those copies are gone
 //	policy.go      quota, settings and access, by way of package declared
 //	issuers.go     which CAs of other clusters a keyspace accepts
 //	mirror.go      the revocations and bindings that go with them

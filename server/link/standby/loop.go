@@ -163,7 +163,9 @@ func (l *loop) actOn(ctx context.Context, c *comparison) (busy bool) {
 	l.addIncomplete(c)
 	l.publishUnlessEnded(ctx, c.problems.findings()...)
 	l.settledAt = time.Time{}
-	hadNoWork := len(changed) == 0 && len(c.needLink) == 0 && len(stale) == 0
+	// A failure only keeps a purge at the source incomplete, so it is no finding.
+	hasReported := l.reportErased(ctx) == nil
+	hadNoWork := len(changed) == 0 && len(c.needLink) == 0 && len(stale) == 0 && hasReported
 	if hadNoWork && err == nil && orphansErr == nil && adoptErr == nil && withdrawErr == nil {
 		l.settledAt = time.Now()
 	}

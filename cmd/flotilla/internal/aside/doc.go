@@ -7,5 +7,5 @@
 //	save.go     aside save
 //	discard.go  aside discard
 //	places.go   the places that still have the data of a deleted keyspace
-//	copies.go   those of the places that are copies of it
+//	copies.go   those of the places that are copies of it, here or in other clusters
 package aside

@@ -91,7 +91,8 @@ func BeforeDeletion(c connect.Connection, names []string) *Places {
 	}
 	left := askForLeftLives(c)
 	copies := p.askForCopies(c)
-	if backup.IsZero() && len(left.Lives) == 0 && len(p.namesakes) == 0 && len(copies) == 0 {
+	hasCopies := len(copies.Keyspaces) > 0 || len(copies.Followers) > 0
+	if backup.IsZero() && len(left.Lives) == 0 && len(p.namesakes) == 0 && !hasCopies {
 		return p
 	}
 
@@ -99,7 +100,8 @@ func BeforeDeletion(c connect.Connection, names []string) *Places {
 	isEncrypted := len(backup.Recipients) > 0
 	subjects := describe(c, names, !isEncrypted)
 	p.addNamesakes(c, subjects)
-	p.addCopies(copies, subjects)
+	p.addCopies(copies.Keyspaces, subjects)
+	p.addFollowers(copies.Followers, subjects)
 	for _, s := range subjects {
 		if backup.IsZero() {
 			break

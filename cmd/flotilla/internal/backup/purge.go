@@ -29,6 +29,7 @@ func purgeCommand(sh *shell.Shell, from string) *cli.Command {
 			cmdline.Text("group", "", "remove only the deleted keyspace of this group `ID`"),
 			cmdline.Toggle("earlier", "if the name is in use, remove the deleted keyspaces that had it before"),
 			cmdline.Toggle("force", "with --from, remove the keyspace even if it was never deleted, as in the backup of a lost cluster"),
+			cmdline.Toggle("accept-unchecked", "vouch that the places which flotilla cannot check, such as a standby, do not have the data"),
 			cmdline.Toggle("yes", "confirm the removal; required without a terminal")),
 		Action: sh.Action(backupPurge),
 	}
@@ -38,8 +39,8 @@ func purgeCommand(sh *shell.Shell, from string) *cli.Command {
 //
 // The backup stores data by group. A name can belong to several groups over time, and those to
 // several tenants. The command purges the groups of one tenant (see purgeChoice), and says which
-// others the backup has. It fails if a copy still has the data. With --force it does not check that
-// the groups are deleted, and refuses only if the cluster still runs.
+// others the backup has. It fails while the data may remain elsewhere (see remnants). With --force
+// it does not check that the groups are deleted, and refuses only if the cluster still runs.
 //
 // The command reads and changes the backup directly. c.Client is set only if the backup is that of
 // the running cluster.
@@ -48,11 +49,11 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	yes := s.On("yes")
 	return withBackup(ctx, sh, s, func(c connect.Connection, reader *backup.Reader) error {
 		plan, err := choice.plan(c, reader)
+		search := newSearch(c, reader, &choice, plan)
 		if exit.HasCause[nothingToPurge](err) {
-			// A repeated purge must still say where the data may be.
-			sh.PrintNotes(aside.AfterPurge(c, plan.subject, plan.gone, nil, nil))
-			if left, err := choice.findLeftovers(c, reader, plan); err == nil {
-				sh.PrintNotes(choice.describeLeftovers(left))
+			err = search.resume(err)
+			if err != nil {
+				sh.PrintNotes(aside.AfterPurge(c, plan.subject, plan.gone, nil, nil))
 			}
 		}
 		if err != nil {
@@ -99,13 +100,13 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		sh.PrintNotes(aside.AfterPurge(c, plan.subject, slices.Concat(plan.groups, plan.gone), others, choice.place))
 
 		removed := progress.Size(done.Bytes) + " of " + choice.name + " are removed"
-		left, err := choice.findLeftovers(c, reader, plan)
+		left, err := search.run()
 		if err != nil {
 			return exit.Named(exit.Unknown, "purge_incomplete",
-				fmt.Errorf("%s, but the search for copies has failed: %w", removed, err), "repeat the command")
+				fmt.Errorf("%s, but the search for other places with the data has failed: %w", removed, err), "repeat the command")
 		}
-		sh.PrintNotes(choice.describeLeftovers(left))
-		if err := left.verdict(removed, choice.commandToRepeat(plan)); err != nil {
+		sh.PrintNotes(left.describe())
+		if err := left.verdict(removed, search.commandToRepeat(), choice.acceptsUnchecked); err != nil {
 			return err
 		}
 		return sh.ShowDone(c.Mode, fmt.Sprintf("%s from this backup: %s (objects deleted: %d, packs rewritten: %d)",

@@ -41,6 +41,8 @@ type purgeChoice struct {
 	tenant         uint64
 	group          wire.GroupID
 	earlier, force bool
+	// acceptsUnchecked says that the operator vouches for the places that cannot be checked.
+	acceptsUnchecked bool
 	// source has the flags that chose the backup, for the commands that are advised.
 	source []string
 	// place is source without the life.
@@ -53,6 +55,8 @@ func readPurgeChoice(s *cmdline.Settings) purgeChoice {
 		group:   wire.GroupID(s.Number("group", 1, wire.MaxNumber)),
 		earlier: s.On("earlier"),
 		force:   s.On("force"),
+
+		acceptsUnchecked: s.On("accept-unchecked"),
 	}
 	if tenant := s.Find("tenant"); tenant.Value != "" {
 		id, err := strconv.ParseUint(strings.TrimSpace(tenant.Value), 16, 64)
@@ -104,7 +108,8 @@ type purgePlan struct {
 	notes []string
 }
 
-// nothingToPurge is the cause of a refusal if the backup has nothing of the name's last tenant.
+// nothingToPurge is the cause of a refusal if the backup has nothing that could be purged. The
+// command may be a repeat (see search.resume).
 type nothingToPurge struct{ error }
 
 func (e nothingToPurge) Unwrap() error { return e.error }
@@ -157,6 +162,8 @@ func (q *purgeChoice) plan(c connect.Connection, reader *backup.Reader) (plan pu
 	switch {
 	case len(chosen) == 0 && !q.isExact():
 		return plan, q.notFound(c, reader, plan.notes)
+	case len(staying) > 0 && len(plan.groups) == 0 && q.earlier && !q.isExact():
+		return plan, nothingToPurge{q.notDeleted(staying, all, existing)}
 	case len(staying) > 0 && (len(plan.groups) == 0 || !mayBePartial):
 		return plan, q.notDeleted(staying, all, existing)
 	case !mayBePartial && chosen[0].Tenant == 0:
@@ -173,7 +180,7 @@ func (q *purgeChoice) plan(c connect.Connection, reader *backup.Reader) (plan pu
 func (q *purgeChoice) listNamesakes(c connect.Connection, reader *backup.Reader) ([]backup.Namesake, error) {
 	var present ops.Origins
 	if c.Client != nil && !q.force {
-		// After an error, findLeftovers asks again, and keeps the purge from succeeding.
+		// After an error, the search for remnants asks again, and keeps the purge from succeeding.
 		present, _ = ops.AllOrigins(c.BaseCtx, connect.PerRequest{Connection: c}, false)
 	}
 	all, err := reader.Namesakes(c.BaseCtx, q.name)

@@ -1,0 +1,108 @@
+package backup
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"flotilla/raft/wire"
+	"flotilla/server/backup"
+)
+
+// oldVersions is the place that a versioned bucket adds.
+const oldVersions = "the bucket's noncurrent versions"
+
+// findVersions adds the noncurrent versions that have data of a purged tenant.
+func (s *search) findVersions() error {
+	ctx := s.c.BaseCtx
+	keeps, err := s.reader.KeepsVersions(ctx)
+	if err != nil {
+		s.found.addUnchecked(fmt.Sprintf(
+			"the bucket does not tell whether it keeps noncurrent versions (%v): allow s3:GetBucketVersioning", err),
+			oldVersions)
+	}
+	if err != nil || !keeps {
+		return ctx.Err()
+	}
+
+	query, err := s.versionQuery()
+	if err != nil {
+		return err
+	}
+	found, err := s.reader.OldVersions(ctx, query)
+	if err != nil {
+		s.found.addUnchecked(fmt.Sprintf(
+			"the bucket keeps noncurrent versions, and flotilla cannot check whether they have data of %s (%v): "+
+				"that needs s3:ListBucketVersions and s3:GetObjectVersion; or else wait until the bucket has expired them",
+			s.name, err), oldVersions)
+	} else if len(found.Folders) > 0 {
+		s.found.addSeen(fmt.Sprintf("the bucket keeps noncurrent versions with data of %s below %s: %s",
+			s.name, strings.Join(found.Folders, " and "), describeExpiry(found, time.Now())), oldVersions)
+	}
+	return ctx.Err()
+}
+
+// versionQuery selects the purged groups, and their copies that have left the backup too.
+func (s *search) versionQuery() (backup.VersionQuery, error) {
+	if err := s.addPurgedEarlier(); err != nil {
+		return backup.VersionQuery{}, err
+	}
+	past, err := s.past()
+	// isSelected has an entry for each group of which anything is known.
+	isSelected, goneBy := map[wire.GroupID]bool{}, map[wire.GroupID]time.Time{}
+	for _, o := range s.present.Keyspaces {
+		isSelected[o.Group] = false
+	}
+	query := backup.VersionQuery{Names: []string{s.name}}
+	for _, k := range past {
+		isCopy := slices.ContainsFunc(k.CopyOf, s.isPurgedTenant) && s.isGone(k)
+		isSelected[k.Group] = isCopy || s.isPurgedGroup(k.Group)
+		if isSelected[k.Group] && !slices.Contains(query.Names, k.OwnName) {
+			query.Names = append(query.Names, k.OwnName)
+		}
+		if _, isSet := goneBy[k.Group]; !isSet { // A group's last row comes first.
+			goneBy[k.Group] = k.GoneBy
+		}
+	}
+	for _, k := range s.plan.purged {
+		isSelected[k.Group] = true
+	}
+
+	for id, selected := range isSelected {
+		if selected && goneBy[id].IsZero() {
+			query.GoneBy = time.Time{}
+			break
+		} else if selected && goneBy[id].After(query.GoneBy) {
+			query.GoneBy = goneBy[id]
+		}
+	}
+	query.Selects = func(name string, id wire.GroupID) bool {
+		// A group of this name that no catalog has any more may have been this tenant's.
+		selected, isKnown := isSelected[id]
+		return selected || (!isKnown && name == s.name && s.group == 0)
+	}
+	return query, err
+}
+
+// describeExpiry says what ends the versions v.
+func describeExpiry(v backup.OldVersions, now time.Time) string {
+	const byHand = "delete the noncurrent versions there"
+	const day = 24 * time.Hour
+	// S3 counts from the next midnight in UTC.
+	due := v.Since.UTC().Truncate(day).AddDate(0, 0, v.Days+1)
+	switch {
+	case v.RulesError != nil:
+		return fmt.Sprintf("its lifecycle rules cannot be read (%v), so wait for one that expires them, or %s",
+			v.RulesError, byHand)
+	case v.Days == 0:
+		return "it has no lifecycle rule that expires them, so add one, or " + byHand
+	case v.Since.IsZero():
+		return fmt.Sprintf("its lifecycle rule expires them after %d days, so wait for that, or %s", v.Days, byHand)
+	case due.Before(now):
+		return fmt.Sprintf("its lifecycle rule was due to expire them on %s, so wait until the server has done so, or %s",
+			due.Format(time.DateOnly), byHand)
+	}
+	return fmt.Sprintf("its lifecycle rule expires them after %d days, on %s, so wait for that, or %s",
+		v.Days, due.Format(time.DateOnly), byHand)
+}

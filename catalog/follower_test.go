@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"flotilla/internal/format/level"
-	"flotilla/raft/wire"
 )
 
 func TestAFollowerIsReleasedOnlyFromDeletedTenants(t *testing.T) {
@@ -13,14 +12,16 @@ func TestAFollowerIsReleasedOnlyFromDeletedTenants(t *testing.T) {
 	wantOutcomes(t, apply(t, c, 1, AddFollower{Life: 7, Lineage: 9}), RefusedInvalid)
 
 	c, path := atLevel(t, level.Version11)
-	wantOutcomes(t, apply(t, c, 1, CreateGroup{Kind: KeyspaceKind, Name: "a", Voters: []wire.NodeID{1}}), Done)
 	a := rowOf(c, "a")
 	known, nameless := AddFollower{7, "10.0.0.1", a.Tenant}, AddFollower{0, "10.0.0.2", a.Tenant}
 	release := ReleaseFollower{7, []uint64{a.Tenant}}
 	wantOutcomes(t, apply(t, c, 1, known, AddFollower{7, "10.0.0.3", a.Tenant}, nameless, release),
 		Done, Unchanged, Done, Unchanged)
 
-	wantOutcomes(t, apply(t, c, 1, DeleteGroup{a.ID}), Done)
+	wantOutcomes(t, apply(t, c, 1, DeleteGroup{a.ID}, release), Done, Done)
+	if !nameless.IsRecorded(c.View()) || known.IsRecorded(c.View()) {
+		t.Errorf("the followers are %+v", c.View().Followers())
+	}
 	wantRoundTrips(t, c, path)
 }
 
@@ -47,7 +48,8 @@ func TestAFullTableForgetsNoFollower(t *testing.T) {
 		add := AddFollower{Life: 2 + i, Address: "b", Lineage: 1 + i}
 		add.apply(&s, 1)
 		hasIt := func(f Follower) bool { return f.MayHave(add.Lineage) }
-		if all := s.Followers(); !slices.ContainsFunc(all, hasIt) || len(all) > MaxFollowers || countFollowed(all) > MaxFollowed {
+		all := s.Followers()
+		if !slices.ContainsFunc(all, hasIt) || len(all) > MaxFollowers || countFollowed(all) > MaxFollowed {
 			t.Fatalf("after %+v, there are %d followers of %d tenants", add, len(all), countFollowed(all))
 		}
 	}

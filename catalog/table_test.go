@@ -58,6 +58,8 @@ func TestEveryFieldOfAGroupIsCompared(t *testing.T) {
 		Tenure{Next: 1},
 		1,
 		[]uint64{1},
+		1,
+		[]Follower{{Life: 1}},
 	})
 	for i := range full.NumField() {
 		var g Group

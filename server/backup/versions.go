@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,8 +22,8 @@ import (
 // its access key, so that key should not be allowed to.
 
 const (
-	// maxOldPacks bounds the noncurrent packs whose indexes one search reads. Three busy nodes leave
-	// as many in two days.
+	// maxOldPacks bounds the noncurrent packs whose indexes one search reads. Three busy nodes
+	// leave as many in two days.
 	maxOldPacks = 100_000
 	// clockAllowance is how far the clock that has dated a pack may be ahead of the one that has
 	// dated a deletion.
@@ -44,6 +45,8 @@ type VersionQuery struct {
 type OldVersions struct {
 	// Folders are the URLs below which they lie. It is empty if there are none.
 	Folders []string
+	// Unread says that the only ones found are packs which are old enough, but cannot be read.
+	Unread error
 	// Since is when the last of those that were found has ceased to be current, or zero.
 	Since time.Time
 	// Days is how long after that a rule of the bucket expires them. It is 0 if no rule does, or
@@ -63,7 +66,9 @@ func (r *Reader) KeepsVersions(ctx context.Context) (bool, error) {
 }
 
 // OldVersions looks for noncurrent versions with data of the keyspaces that q selects. An error
-// means that there may be some. It is exported for flotilla's own packages.
+// means that there may be some, and comes with a result for the whole backup.
+//
+// It is exported for flotilla's own packages.
 func (r *Reader) OldVersions(ctx context.Context, q VersionQuery) (OldVersions, error) {
 	versioner, canKeep := withoutRetries(r.bucket).(storage.Versioner)
 	if !canKeep {
@@ -75,28 +80,32 @@ func (r *Reader) OldVersions(ctx context.Context, q VersionQuery) (OldVersions, 
 	if err == nil && len(s.folders) == 0 {
 		err = s.searchPacks(ctx)
 	}
-	if len(s.folders) == 0 {
-		return OldVersions{}, err
+	switch packs := records.PacksFolder(r.lifeID); {
+	case len(s.folders) > 0:
+		s.note(packs, storage.Version{}) // All changes have passed through packs.
+		err = nil
+	case err != nil:
+		s.folders = []string{r.Life() + "/"}
+	default:
+		return OldVersions{}, nil
 	}
 
-	found := OldVersions{Since: s.since}
-	if packs := records.PacksFolder(r.lifeID); !slices.Contains(s.folders, packs) {
-		s.folders = append(s.folders, packs) // All changes have passed through packs.
-	}
+	found := OldVersions{Since: s.since, Unread: s.unread}
 	for _, folder := range s.folders {
 		found.Folders = append(found.Folders, strings.TrimSuffix(r.url, "/")+"/"+folder)
 	}
 	found.Days, found.RulesError = s.daysToExpiry(ctx)
-	return found, nil
+	return found, err
 }
 
-// versionSearch is one call of OldVersions. folders and since describe what it has found.
+// versionSearch is one call of OldVersions. The last three fields describe what it has found.
 type versionSearch struct {
 	VersionQuery
 	bucket  storage.Versioner
 	life    wire.ClusterID
 	folders []string
 	since   time.Time
+	unread  error
 }
 
 func (s *versionSearch) note(folder string, v storage.Version) {
@@ -127,7 +136,8 @@ func (s *versionSearch) searchFolders(ctx context.Context) error {
 	return nil
 }
 
-// searchPacks reads the indexes of the noncurrent packs from the newest on, until one has the data.
+// searchPacks reads the indexes of the noncurrent packs from the newest on, until one may have
+// the data.
 func (s *versionSearch) searchPacks(ctx context.Context) error {
 	packs, err := s.listOldPacks(ctx)
 	if err != nil {
@@ -150,17 +160,18 @@ func (s *versionSearch) searchPacks(ctx context.Context) error {
 		}
 
 		for i, v := range some {
-			if hasData[i] {
-				s.note(records.PacksFolder(s.life), v)
-			}
 			// New noncurrent packs appear all the time. If those counted without the right to read
 			// versions, no purge would ever be complete.
-			if faults[i] != nil && !s.isLater(v, 0) {
-				err = fmt.Errorf("read a version of %s: %w", v.Key, faults[i])
+			if hasData[i] || (faults[i] != nil && !s.isLater(v, 0)) {
+				s.note(records.PacksFolder(s.life), v)
+				s.unread = cmp.Or(s.unread, faults[i])
 			}
 		}
-		if len(s.folders) > 0 || err != nil {
-			return err
+		if slices.Contains(hasData, true) {
+			s.unread = nil
+		}
+		if len(s.folders) > 0 {
+			return nil
 		}
 	}
 	return nil

@@ -29,7 +29,8 @@ func purgeCommand(sh *shell.Shell, from string) *cli.Command {
 			cmdline.Text("group", "", "remove only the deleted keyspace of this group `ID`"),
 			cmdline.Toggle("earlier", "if the name is in use, remove the deleted keyspaces that had it before"),
 			cmdline.Toggle("force", "with --from, remove the keyspace even if it was never deleted, as in the backup of a lost cluster"),
-			cmdline.Toggle("accept-unchecked", "vouch that the places which flotilla cannot check, such as a standby, do not have the data"),
+			cmdline.Toggle("accept-unchecked",
+				"vouch that the places which flotilla cannot check, such as a standby, do not have the data"),
 			cmdline.Toggle("yes", "confirm the removal; required without a terminal")),
 		Action: sh.Action(backupPurge),
 	}
@@ -103,7 +104,7 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		left, err := search.run()
 		if err != nil {
 			return exit.Named(exit.Unknown, "purge_incomplete",
-				fmt.Errorf("%s, but the search for other places with the data has failed: %w", removed, err), "repeat the command")
+				fmt.Errorf("%s, but the search for remaining data has failed: %w", removed, err), "repeat the command")
 		}
 		sh.PrintNotes(left.describe())
 		if err := left.verdict(removed, search.commandToRepeat(), choice.acceptsUnchecked); err != nil {

@@ -38,7 +38,8 @@ func (s *search) findCopies() {
 			// It is older than the tenant.
 		case isUntraced && o.Deleted:
 			s.found.addUnchecked(fmt.Sprintf(
-				"the backup has the deleted keyspace %s, group %d, whose origin was not recorded: if it is a copy of %s, run `%s`",
+				"the backup has the deleted keyspace %s, group %d, whose origin was not recorded: "+
+					"if it is a copy of %s, run `%s`",
 				o.OwnName, o.Group, s.name, s.commandForCopy(o)), o.Name)
 		case isUntraced:
 			untraced = append(untraced, o.Name)
@@ -49,7 +50,8 @@ func (s *search) findCopies() {
 
 	if len(untraced) > 0 {
 		s.found.addUnchecked(fmt.Sprintf(
-			"these later keyspaces were imported, or made before origins were recorded: %s; delete and purge any that is a copy of %s",
+			"these later keyspaces were imported, or made before origins were recorded: %s; "+
+				"delete and purge any that is a copy of %s",
 			strings.Join(untraced, ", "), s.name), untraced...)
 	}
 	if len(unread) > 0 {
@@ -105,7 +107,8 @@ func (s *search) findFollowers() {
 			s.found.addUnchecked(aside.DescribeFollower(f, s.name)+endOfFollower(f), place)
 		case s.lacksTenant() && s.hasDeletedTenant(f):
 			s.found.addUnchecked(fmt.Sprintf(
-				"%s has copied a keyspace that is deleted here, and no catalog that can be read says whether that is %s: %s",
+				"%s has copied a keyspace that is deleted here, "+
+					"and no catalog that can be read says whether that is %s: %s",
 				place, s.name, needsCatalog), place)
 		}
 	}

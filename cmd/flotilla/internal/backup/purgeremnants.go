@@ -63,7 +63,8 @@ func (r *remnants) verdict(done string, again textutil.Command, acceptsUnchecked
 	case len(seen) > 0:
 		cause = fmt.Errorf("the purge is not complete: %s, but the data is also in %s", done, listPlaces(seen))
 	case len(unchecked) > 0:
-		cause = fmt.Errorf("the purge may not be complete: %s, but the data may also be in %s", done, listPlaces(unchecked))
+		cause = fmt.Errorf("the purge may not be complete: %s, but the data may also be in %s",
+			done, listPlaces(unchecked))
 	default:
 		return nil
 	}

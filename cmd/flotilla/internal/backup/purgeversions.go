@@ -31,14 +31,20 @@ func (s *search) findVersions() error {
 		return err
 	}
 	found, err := s.reader.OldVersions(ctx, query)
-	if err != nil {
-		s.found.addUnchecked(fmt.Sprintf(
-			"the bucket keeps noncurrent versions, and flotilla cannot check whether they have data of %s (%v): "+
-				"that needs s3:ListBucketVersions and s3:GetObjectVersion; or else wait until the bucket has expired them",
-			s.name, err), oldVersions)
-	} else if len(found.Folders) > 0 {
-		s.found.addSeen(fmt.Sprintf("the bucket keeps noncurrent versions with data of %s below %s: %s",
-			s.name, strings.Join(found.Folders, " and "), describeExpiry(found, time.Now())), oldVersions)
+	where := "the bucket keeps noncurrent versions below " + strings.Join(found.Folders, " and ")
+	end := describeExpiry(found, time.Now())
+	switch {
+	case err != nil:
+		s.found.addUnchecked(fmt.Sprintf("%s, and flotilla cannot check them for data of %s, "+
+			"which needs s3:ListBucketVersions (%v): %s", where, s.name, err, end), oldVersions)
+	case found.Unread != nil:
+		advice := fmt.Sprintf("%s that are old enough to have data of %s, "+
+			"and cannot be read, which needs s3:GetObjectVersion (%v): %s", where, s.name, found.Unread, end)
+		// Without the time of the deletion, a repeat could not tell when the right ones are gone.
+		isSeen := !query.GoneBy.IsZero() || len(s.plan.groups) > 0
+		s.found.all = append(s.found.all, remnant{places: []string{oldVersions}, advice: advice, isSeen: isSeen})
+	case len(found.Folders) > 0:
+		s.found.addSeen(fmt.Sprintf("%s with data of %s: %s", where, s.name, end), oldVersions)
 	}
 	return ctx.Err()
 }

@@ -76,8 +76,8 @@ const (
 	maxReservationBytes = 5 << 20
 	// MaxCopySources bounds Group.CopyOf.
 	MaxCopySources = 64
-	// MaxFollowers bounds Group.Followers, and MaxFollowed their tenants together. They keep the list
-	// below 300 KB, since each change writes all of it.
+	// MaxFollowers bounds Group.Followers, and MaxFollowed their tenants together. They keep the
+	// list below 300 KB, since each change writes all of it.
 	MaxFollowers = 64
 	MaxFollowed  = 30_000
 	// revocationMargin is how many seconds a revocation is kept after its certificate has expired.

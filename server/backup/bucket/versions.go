@@ -37,7 +37,8 @@ func (b *s3) probeVersioning(ctx context.Context, key string) (bool, error) {
 	var stored minio.UploadInfo
 	putErr := b.do(ctx, func() (err error) {
 		core, content := minio.Core{Client: b.client}, []byte("?")
-		stored, err = core.PutObject(ctx, b.name, b.prefix+key, bytes.NewReader(content), 1, md5Of(content), "", putOptions)
+		body := bytes.NewReader(content)
+		stored, err = core.PutObject(ctx, b.name, b.prefix+key, body, 1, md5Of(content), "", putOptions)
 		return err
 	})
 

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -67,8 +68,9 @@ func (s *search) versionQuery() (backup.VersionQuery, error) {
 		if isSelected[k.Group] && !slices.Contains(query.Names, k.OwnName) {
 			query.Names = append(query.Names, k.OwnName)
 		}
-		if _, isSet := goneBy[k.Group]; !isSet { // A group's last row comes first.
-			goneBy[k.Group] = k.GoneBy
+		// A group's last row comes first. The newest catalog may still have it.
+		if _, isSet := goneBy[k.Group]; !isSet {
+			goneBy[k.Group] = cmp.Or(k.GoneBy, time.Now())
 		}
 	}
 	for _, k := range s.plan.purged {

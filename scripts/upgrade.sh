@@ -13,7 +13,7 @@ usage() { sed -n '2,7p' scripts/upgrade.sh | sed 's/^# \{0,1\}//'; }
 all=false tags=e2e,upgrade tests='UpgradeCanBeUndone|Floor.*'
 case "${1:-}" in
 "") ;;
---all) all=true tags+=,long tests+='|RollingUpgrade|KeyspacesDuringUpgrade|NewSettingIsRefusedBesideOlderNodes' ;;
+--all) all=true tags+=,long tests+='|RollingUpgrade|KeyspacesDuringUpgrade|UpgradeKeepsACloneOut|NewSettingIsRefusedBesideOlderNodes' ;;
 --help | -h) usage; exit ;;
 *) usage >&2; exit 2 ;;
 esac

@@ -200,6 +200,13 @@ groups:
         annotations:
           summary: Some work of the node for the backup keeps failing; flotilla status says why.
           runbook_url: http://localhost:7480/docs/troubleshooting.md#backup_failing
+      - alert: FlotillaBackupUnguarded
+        expr: flotilla_backup_unguarded > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The backup's heartbeat cannot be stored, so a clone of the cluster could take the backup over; flotilla status says why.
+          runbook_url: http://localhost:7480/docs/troubleshooting.md#backup_unguarded
       - alert: FlotillaBackupLostObjects
         expr: flotilla_backup_incomplete > 0 or increase(flotilla_backup_losses_total[6h]) > 0
         labels: {severity: warning}

@@ -250,10 +250,12 @@ tests:
       - {series: 'flotilla_backup_losses_total{instance="good"}', values: 0+0x30}
       - {series: 'flotilla_backup_failing{instance="bad"}', values: 1+0x30}
       - {series: 'flotilla_backup_failing{instance="good"}', values: 0+0x25 1+0x4}
+      - {series: 'flotilla_backup_unguarded{instance="bad"}', values: 1+0x30}
+      - {series: 'flotilla_backup_unguarded{instance="good"}', values: 0+0x25 1+0x4}
     promql_expr_test:
-      - expr: count by (instance) (ALERTS{alertname=~"FlotillaBackup(Behind|Failing|LostObjects)",alertstate="firing"})
+      - expr: count by (instance) (ALERTS{alertname=~"FlotillaBackup(Behind|Failing|Unguarded|LostObjects)",alertstate="firing"})
         eval_time: 30m
-        exp_samples: [{labels: '{instance="bad"}', value: 3}]
+        exp_samples: [{labels: '{instance="bad"}', value: 4}]
   - interval: 1m
     input_series:
       - {series: 'flotilla_memory_budget_full{instance="bad"}', values: 1+0x30}

@@ -93,7 +93,7 @@ func ourPackage(imp string) (string, bool) {
 func TestPurePackages(t *testing.T) {
 	pure := []string{
 		"raft", "mvcc/watch", "raft/quorum", "raft/progress", "raft/membership", "raft/wire",
-		"catalog/placement", "internal/util/assert", "raft/voters",
+		"catalog/placement", "internal/util/assert", "raft/voters", "internal/admin/heartbeat",
 	}
 	forbidden := []string{
 		"time", "os", "io/fs", "net", "log", "log/slog", "sync", "sync/atomic", "context", "runtime", "crypto/rand",

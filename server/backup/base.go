@@ -303,7 +303,9 @@ func (s *Shipper) uploadCatalog(ctx context.Context, t *target, view *catalog.Vi
 	holdsView := !catalogsDiffer(view, s.host.View())
 	if holdsView {
 		// Without the digest, the next coordinator merely saves the catalog again.
-		_ = t.putCatalogDigest(ctx, key, view)
+		s.rewrite(ctx, t, workDigest, func(ctx context.Context, t *target) error {
+			return t.putCatalogDigest(ctx, key, view)
+		})
 	}
 	return nil
 }

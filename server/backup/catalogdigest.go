@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"bytes"
 	"context"
 	"crypto/sha256"
 	"slices"
@@ -43,7 +42,7 @@ func (t *target) putCatalogDigest(ctx context.Context, key string, view *catalog
 	if err != nil {
 		return err
 	}
-	return t.bucket.Put(ctx, records.CatalogDigestKey(t.lifeID), bytes.NewReader(digest))
+	return putNamed(ctx, t.bucket, records.CatalogDigestKey(t.lifeID), digest)
 }
 
 // hasCatalog reports whether the newest saved catalog is known to be intact, and to equal view. It

@@ -34,7 +34,7 @@ const floorLag = time.Minute
 // Sorting and purging ignore the floor, and so also remove the packs that have strayed below it.
 
 func (t *target) putFloor(ctx context.Context, f records.Floor) error {
-	return t.bucket.Put(ctx, records.FloorKey(t.lifeID), bytes.NewReader(f.Encode(t.lifeID)))
+	return putNamed(ctx, t.bucket, records.FloorKey(t.lifeID), f.Encode(t.lifeID))
 }
 
 // fetchFloor returns up to limit bytes of the floor's object, and none if that is missing or
@@ -67,7 +67,7 @@ func readFloor(ctx context.Context, b bucket.Bucket, life wire.ClusterID) record
 func (t *target) readAnnounced(ctx context.Context) (int64, error) {
 	head, err := fetchFloor(ctx, t.bucket, t.lifeID, records.FloorHeadBytes)
 	if err != nil {
-		return 0, err
+		return 0, fmt.Errorf("%w; if only that object fails, delete it, and the next sorting stores another", err)
 	}
 	return records.DecodeAnnounced(head), nil
 }

@@ -201,7 +201,7 @@ func (s *Shipper) ignoreHeartbeat() {
 	defer t.close()
 	s.heartbeats.watch(t.heartbeatName()).turn <- struct{}{}
 	s.heartbeats.update(t.heartbeatName(), func(seen *sighting) {
-		*seen = sighting{since: time.Now(), lookedAt: time.Now().Add(24 * time.Hour)}
+		*seen = sighting{wasRead: true, lookedAt: time.Now().Add(24 * time.Hour)}
 	})
 }
 

@@ -1,43 +1,45 @@
 package backup
 
 import (
-	"bytes"
 	"context"
 	"crypto/rand"
 	"encoding/json"
 	"errors"
-	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
+	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"flotilla/catalog"
+	"flotilla/internal/admin/heartbeat"
 	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/util/guard"
 	"flotilla/internal/util/ticks"
 	"flotilla/raft/wire"
-	"flotilla/server/backup/internal/records"
 )
 
 // Nothing on a disk tells a clone from its original. So a running cluster shows in the bucket that
-// it is alive (DESIGN.md#the-heartbeat): the leader of group 0 keeps replacing one small object,
-// the heartbeat. Each version of that object is a beat, and has a random token. This file sends the
+// it is alive (DESIGN.md#the-heartbeat): the leader of group 0 keeps replacing a small object, the
+// heartbeat. Each version of that object is a beat, and has a random token. This file sends the
 // beats, and heartbeatwatch.go decides from them whether a node may change the folder.
 //
 // The leader tells its peers each token before it stores it. So its successor knows the last beat
-// for its own cluster's, and goes on at once. Tokens are kept only in memory, which a copy of the
-// disks lacks. A leader that shuts down marks its last beat, because no peer may be left to
-// remember it.
+// for its own cluster's, and goes on at once. A leader that shuts down marks its last beat, because
+// no peer may be left to remember it.
 
 const (
-	// heartbeatInterval is the time between two beats.
-	heartbeatInterval = 10 * time.Second
-	// heartbeatLapse is how long a heartbeat must stand still for its sender to count as dead. It
-	// allows for one beat that is lost.
-	heartbeatLapse = 25 * time.Second
+	heartbeatInterval = time.Duration(heartbeat.Interval) * time.Millisecond
+	heartbeatLapse    = time.Duration(heartbeat.Lapse) * time.Millisecond
+	// heartbeatRetry is the time after which a beat that has failed is followed by the next.
+	heartbeatRetry = heartbeatInterval / 2
 	// heartbeatPoll is how often a node checks whether a beat is due, and how often it reads a
 	// heartbeat for which it waits.
 	heartbeatPoll = time.Second
+	// maxBeatsUnderWay is more than the beats that are sent during one putTimeout. It bounds those
+	// that hang on a directory for good.
+	maxBeatsUnderWay = 8
 	// excludedFile lists the heartbeatName of each folder from which another cluster keeps this
 	// node out. Without it, a clone that restarts would take over from a dead original.
 	excludedFile = "backup-excluded"
@@ -50,22 +52,35 @@ type heartbeatSender struct {
 	target *target
 	// triedAt is when this node last tried to send a beat.
 	triedAt time.Time
-	// token is that of this node's last beat. It is sent again until isStored, so that an outage of
-	// the bucket does not push the stored token out of the peers' memory.
-	token    string
-	isStored bool
+	// uploads store the beats, so that one which stalls does not hold up the next. mirrors do the
+	// same under generation 0. Both use the context uploading, which endUploads cancels.
+	uploads, mirrors errgroup.Group
+	uploading        context.Context
+	endUploads       context.CancelFunc
+	// isFailing and isMirrorFailing say that the log has reported a failure, and not yet its end.
+	isFailing       bool
+	isMirrorFailing atomic.Bool
+	// hasSwept says that the keys which the heartbeat has left at target were deleted once.
+	hasSwept atomic.Bool
 }
 
 // runHeartbeat watches the heartbeat of the backup's folder, and sends it while this node leads
 // group 0. It is no part of the rounds, where a slow upload would hold it up.
 func (s *Shipper) runHeartbeat() {
-	h := &heartbeatSender{Shipper: s}
-	defer func() { h.target.close() }()
+	h := &heartbeatSender{Shipper: s, endUploads: func() {}}
+	h.uploads.SetLimit(maxBeatsUnderWay)
+	h.mirrors.SetLimit(maxBeatsUnderWay)
+	defer func() {
+		h.endUploads()
+		_ = errors.Join(h.uploads.Wait(), h.mirrors.Wait()) // They report their own failures.
+		h.target.close()
+	}()
 	for {
 		if h.follow(s.host.View().Backup()) {
 			h.lookAndBeat()
 		}
 		h.recordExclusions()
+		h.logFailure()
 		if ticks.Sleep(s.ctx, heartbeatPoll) != nil {
 			break
 		}
@@ -83,23 +98,38 @@ func (h *heartbeatSender) follow(settings catalog.Backup) bool {
 	if h.target != nil && h.target.settings.Equal(settings) {
 		return true
 	}
+	h.endUploads()
 	if h.target != nil && !isAt(settings, h.target.settings.To, h.target.settings.Endpoint) {
 		h.markStopped()
 	}
 	h.target.close()
 	h.target, h.triedAt = nil, time.Time{}
+	h.heartbeats.silence.end()
+	h.hasSwept.Store(false)
 	if !settings.IsZero() {
 		h.target, _ = h.open(settings) // The rounds report a failure.
+		h.uploading, h.endUploads = context.WithCancel(h.ctx)
 	}
 	return h.target != nil
 }
 
-// lookAndBeat reads the heartbeat and sends the next beat, each if it is due. It reports no failure
-// of the bucket. The uploads do that, and a full bucket must not stop the retention.
+// lookAndBeat reads the heartbeat and sends the next beat, each if it is due. A beat that fails is
+// only reported: the uploads must go on, and a full bucket must not stop the retention.
 func (h *heartbeatSender) lookAndBeat() {
 	wasTold := h.heartbeats.wasTold.Swap(false)
 	last := h.heartbeats.lastSighting(h.target)
-	isBeatDue := h.leads(wire.MetadataGroup) && time.Since(h.triedAt) >= heartbeatInterval
+	leads := h.leads(wire.MetadataGroup)
+	if leads && last.refusal() == nil {
+		h.heartbeats.silence.begin()
+	} else {
+		h.heartbeats.silence.end()
+	}
+
+	interval := heartbeatInterval
+	if last.sent.hasFailed || !last.wasRead {
+		interval = heartbeatRetry
+	}
+	isBeatDue := leads && time.Since(h.triedAt) >= interval
 	isLookDue := wasTold || h.isLookDue(last, heartbeatInterval) || (isBeatDue && last.refusal() == nil)
 	if !isLookDue {
 		return
@@ -112,42 +142,124 @@ func (h *heartbeatSender) lookAndBeat() {
 	// A leader that is cut off takes a while to notice. It must not beat beside its successor.
 	mayBeat := isBeatDue && h.confirmCatalog(ctx)
 	seen, err := h.lookAtHeartbeat(ctx, h.target)
-	if seen.exclusion != notExcluded {
+	if seen.Exclusion() != heartbeat.NotExcluded {
 		h.reportExclusion(ctx, seen)
 	}
 	if !mayBeat || (err == nil && seen.refusal() != nil) {
 		return
 	}
+
 	h.triedAt = time.Now()
-	if err == nil && h.checkMayWrite(ctx, h.target) == nil {
-		h.beat(ctx)
+	if err == nil {
+		err = h.checkMayWrite(ctx, h.target)
+	}
+	switch {
+	case errors.Is(err, errShutOut):
+		h.heartbeats.silence.end() // The heartbeat is no longer this node's to send.
+	case err != nil:
+		h.heartbeats.silence.record(err)
+	default:
+		h.beat(ctx, seen.beat)
 	}
 }
 
-func (h *heartbeatSender) beat(ctx context.Context) {
-	if h.isStored || h.token == "" {
-		h.token = rand.Text()
+// beat starts to upload the beat that follows read.
+func (h *heartbeatSender) beat(ctx context.Context, read storedBeat) {
+	t, beat := h.target, h.announceBeat(ctx, h.target, read)
+	h.upload(&h.uploads, func(ctx context.Context) {
+		err := h.storeBeat(ctx, t, beat)
+		if err == nil && beat.generation != read.generation {
+			err = h.sweep(ctx, t, read, beat)
+		}
+		if !errors.Is(ctx.Err(), context.Canceled) {
+			h.heartbeats.silence.record(err)
+		}
+	})
+	if beat.IsMirrored {
+		h.upload(&h.mirrors, func(ctx context.Context) { h.storeMirror(ctx, t, beat) })
 	}
-	h.tellBeat(ctx, ownBeat{Token: h.token})
-	beat := records.Heartbeat{Token: h.token, Node: h.host.NodeID(), Life: h.target.lifeID.String()}
-	h.isStored = h.target.putHeartbeat(ctx, beat) == nil
+}
+
+// upload runs put in the background, unless too many of its group hang.
+func (h *heartbeatSender) upload(group *errgroup.Group, put func(context.Context)) {
+	uploading := h.uploading
+	group.TryGo(func() error {
+		ctx, cancel := context.WithTimeout(uploading, putTimeout)
+		defer cancel()
+		h.guard.Try(guard.NoGroup, panicLabel, func() { put(ctx) })
+		return nil
+	})
+}
+
+// announceBeat makes the beat that follows read, and tells the nodes of it.
+func (s *Shipper) announceBeat(ctx context.Context, t *target, read storedBeat) storedBeat {
+	beat := s.heartbeats.lastSighting(t).sent.placeAfter(read, s.host.View().Level())
+	beat.Token, beat.Node, beat.Life = rand.Text(), s.host.NodeID(), t.lifeID.String()
+	s.heartbeats.update(t.heartbeatName(), func(seen *sighting) { seen.sent = sentBeat{storedBeat: beat} })
+	s.tellBeat(ctx, ownBeat{Token: beat.Token})
+	return beat
+}
+
+// storeBeat uploads a beat of announceBeat.
+func (s *Shipper) storeBeat(ctx context.Context, t *target, beat storedBeat) error {
+	err := t.heartbeatKeys().put(ctx, beat)
+	s.heartbeats.update(t.heartbeatName(), func(seen *sighting) {
+		if seen.sent.Token == beat.Token {
+			seen.sent.hasFailed = err != nil
+		}
+	})
+	return err
+}
+
+// storeMirror stores beat under generation 0 too. A failure is no finding, because that key may be
+// full for good, and only older programs depend on it.
+func (h *heartbeatSender) storeMirror(ctx context.Context, t *target, beat storedBeat) {
+	err := t.heartbeatKeys().put(ctx, beat.mirror())
+	if errors.Is(ctx.Err(), context.Canceled) {
+		return
+	}
+	wasFailing := h.isMirrorFailing.Swap(err != nil)
+	if err != nil && !wasFailing {
+		h.log.Warn("the backup's heartbeat does not keep out a clone that runs an older version", "error", err)
+	}
+}
+
+// sweep deletes the keys that the heartbeat has left. It fails only if they hide the beat stored.
+// Any others can wait for the next sweep.
+func (h *heartbeatSender) sweep(ctx context.Context, t *target, read, stored storedBeat) error {
+	var after uint64
+	if h.hasSwept.Load() && stored.generation > sweptGenerations {
+		after = stored.generation - sweptGenerations
+	}
+	err := t.heartbeatKeys().sweep(ctx, read, stored, after)
+	h.hasSwept.Store(err == nil)
+	if stored.generation < read.generation {
+		return err
+	}
+	if err != nil && ctx.Err() == nil {
+		h.log.Warn("the backup's old heartbeats cannot be deleted", "error", err)
+	}
+	return nil
 }
 
 // markStopped lets the next process go on without waiting, if the last beat is this node's.
 func (h *heartbeatSender) markStopped() {
-	if h.target == nil || h.token == "" {
+	if h.target == nil {
+		return
+	}
+	last, keys := h.heartbeats.lastSighting(h.target), h.target.heartbeatKeys()
+	if last.sent.Token == "" {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(h.ctx), closeTimeout)
 	defer cancel()
-	if beat, err := getHeartbeat(ctx, h.target.bucket, h.target.cluster); err == nil && beat.Token == h.token {
+	if beat, err := last.read(ctx, keys); err == nil && beat.Token == last.sent.Token {
 		beat.Stopped = true
-		_ = h.target.putHeartbeat(ctx, beat) // If it fails, the next process waits for the lapse.
+		if beat.generation > 0 {
+			beat.Versions++
+		}
+		_ = keys.put(ctx, beat) // If it fails, the next process waits for the lapse.
 	}
-}
-
-func (t *target) putHeartbeat(ctx context.Context, beat records.Heartbeat) error {
-	return t.bucket.Put(ctx, records.HeartbeatKey(t.cluster), bytes.NewReader(beat.Encode()))
 }
 
 // reportExclusion makes the status say why the node stays out, until its next upload. If the other
@@ -170,19 +282,5 @@ func (h *heartbeatSender) recordExclusions() {
 	// The host reports a failing disk, and the next call tries again.
 	if fileutil.WriteAtomic(filepath.Join(h.dir, excludedFile), text) == nil {
 		h.heartbeats.inFile = names
-	}
-}
-
-// loadExclusions reads excludedFile.
-func (s *Shipper) loadExclusions() {
-	text, err := os.ReadFile(filepath.Join(s.dir, excludedFile))
-	if err == nil {
-		err = json.Unmarshal(text, &s.heartbeats.inFile)
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		s.log.Warn("a file of the backup is not used", "file", excludedFile, "error", err)
-	}
-	for _, name := range s.heartbeats.inFile {
-		s.heartbeats.update(name, func(seen *sighting) { seen.exclusion = excludedByCluster })
 	}
 }

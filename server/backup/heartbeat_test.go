@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -11,6 +12,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/testutil/sparse"
 	"flotilla/raft/wire"
 )
@@ -27,7 +29,7 @@ func (c *cluster) cloneDisks(ids ...flotilla.NodeID) *cluster {
 	return clone
 }
 
-// keepsBucket fails the test if an object other than the heartbeat comes or goes during do.
+// keepsBucket fails the test if an object comes or goes during do. The heartbeat may be replaced.
 func (c *cluster) keepsBucket(what string, do func()) {
 	c.t.Helper()
 	keys := func() (keys []string) {
@@ -103,5 +105,98 @@ func TestCloneStaysOutOfTheBackup(t *testing.T) {
 		clone.stop(1)
 		clone.startAll()
 		clone.writeAndExpect(g, "after a restart")
+	})
+}
+
+// refuseBeats makes the directory refuse the heartbeat and nothing else, until allow is called.
+func (c *cluster) refuseBeats() (allow func()) {
+	synctest.Wait()
+	folder := filepath.Join(c.source.URL, "heartbeats")
+	check(c.t, os.RemoveAll(folder))
+	check(c.t, os.Symlink("nowhere", folder))
+	return func() { check(c.t, os.Remove(folder)) }
+}
+
+func TestHeartbeatThatCannotBeStoredIsAFinding(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		allow := c.refuseBeats()
+		c.wait(heartbeatLapse - heartbeatInterval - 2*heartbeatPoll)
+		c.expectFindings("after one beat has failed")
+		c.wait(heartbeatInterval + 2*heartbeatPoll)
+		c.expectFindings("after the lapse", "backup_unguarded")
+		c.writeAndExpect(g, "without a heartbeat")
+
+		err := c.nodes[1].Configure(t.Context(), catalog.Backup{To: c.source.URL})
+		if wire.CodeOf(err) != wire.CodeConflict || !strings.Contains(err.Error(), "cannot store the heartbeat") {
+			t.Errorf("the configuration ends with %v", err)
+		}
+		allow()
+		c.wait(heartbeatInterval)
+		c.expectFindings("once the bucket takes the beats")
+	})
+}
+
+// presentBeat returns the heartbeat, and its file.
+func (c *cluster) presentBeat() (storedBeat, string) {
+	synctest.Wait()
+	keys := c.openTarget().heartbeatKeys()
+	beat, err := keys.find(c.t.Context())
+	check(c.t, err)
+	return beat, keys.name(beat.generation)
+}
+
+func TestStalledBeatsDoNotStopTheBackup(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		var stalled []storedBeat
+		for range 4 {
+			beat, _ := c.presentBeat()
+			stalled = append(stalled, beat)
+			c.wait(heartbeatInterval + heartbeatPoll)
+		}
+		c.crash(1)
+		c.startAll()
+		for _, beat := range stalled {
+			c.wait(3 * heartbeatPoll)
+			check(t, c.openTarget().heartbeatKeys().put(t.Context(), beat))
+		}
+		c.wait(heartbeatLapse + 2*heartbeatPoll)
+		c.writeAndExpect(g, "after the stall")
+		c.expectFindings("after the stall")
+	})
+}
+
+func TestDamagedHeartbeatIsNamedAndKept(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		_, file := c.presentBeat()
+		check(t, os.WriteFile(file, []byte("damaged"), 0o600))
+		c.wait(2 * heartbeatLapse)
+		state := c.apply(g, put("k", "v", 0))
+		c.wait(shipInterval)
+
+		s := c.nodes[1]
+		shown, _ := s.handleShowHeartbeat(t.Context(), ops.BackupPlace{})
+		_, ofPurge := c.reader().HasWriter(t.Context(), func() (bool, error) { return false, nil })
+		for guard, says := range map[string]any{
+			"the uploads":       s.workErrors.first(workShipping),
+			"the finding":       s.heartbeatFindings(),
+			"the configuration": s.Configure(t.Context(), catalog.Backup{To: c.source.URL}),
+			"a recovery":        shown.Error,
+			"a purge":           ofPurge,
+		} {
+			if text := fmt.Sprint(says); !strings.Contains(text, file) || !strings.Contains(text, "delete it") {
+				t.Errorf("%s says %q", guard, text)
+			}
+		}
+		if content, err := os.ReadFile(file); string(content) != "damaged" {
+			t.Errorf("the object has become %q: %v", content, err)
+		}
+
+		check(t, os.Remove(file))
+		c.wait(2 * heartbeatInterval)
+		c.expect("a", Moment{}, state)
+		c.expectFindings("after the deletion")
 	})
 }

@@ -5,6 +5,8 @@ package backup
 import (
 	"context"
 	"maps"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -13,7 +15,9 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/records"
 )
 
 // The clone does not remember the series in the folder, so it would choose a life of its own.
@@ -44,7 +48,7 @@ func TestAReaderSeesWhetherALifeHasAWriter(t *testing.T) {
 			}
 		}
 		c.createBackedUp("a")
-		expect("for another cluster", false, true, heartbeatInterval+2*heartbeatPoll)
+		expect("for another cluster", false, true, 2*heartbeatInterval+3*heartbeatPoll)
 		expect("for the writer", true, false, 0)
 		c.stopBackup()
 		c.wait(2 * heartbeatPoll)
@@ -274,4 +278,113 @@ func TestHeartbeatDoesNotLapseDuringAnOutage(t *testing.T) {
 		})
 		c.writeAndExpect(g, "real")
 	})
+}
+
+func TestCloneFromBeforeLevel11StaysOut(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.top = level.Version10
+		c.startAll()
+		g := c.createBackedUp("a")
+		clone := c.cloneDisks(1)
+		defer clone.killAll()
+		c.stop(1)
+		c.top = level.Version11
+		c.startAll()
+		c.wait(2 * heartbeatInterval)
+
+		beat, _ := c.presentBeat()
+		mirror, _, err := c.openTarget().heartbeatKeys().get(t.Context(), 0)
+		if beat.generation != 1 || mirror != beat.mirror() || err != nil {
+			t.Errorf("the beat is %+v, and older programs find %+v: %v", beat, mirror, err)
+		}
+		c.keepsBucket("a clone", func() {
+			clone.startAll()
+			clone.apply(g, put("k", "lab", 0))
+			c.wait(2 * heartbeatLapse)
+			clone.expectFailing()
+		})
+		c.writeAndExpect(g, "real")
+	})
+}
+
+func TestNodesAndAWaitingCloneFollowAChangeOfKey(t *testing.T) {
+	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		clone := c.cloneDisks(1, 2, 3)
+		defer clone.killAll()
+		clone.startAll()
+		for range 3 {
+			beat, _ := c.presentBeat()
+			beat.Versions = maxKeyVersions
+			check(t, c.openTarget().heartbeatKeys().put(t.Context(), beat))
+			c.wait(heartbeatInterval + 2*heartbeatPoll)
+		}
+		c.wait(heartbeatInterval)
+
+		left, err := c.openTarget().heartbeatKeys().list(t.Context(), 0)
+		if !slices.Equal(left, []uint64{3, 4}) {
+			t.Errorf("the bucket has the generations %v: %v", left, err)
+		}
+		for id, s := range clone.nodes {
+			if !s.isExcluded(s.host.View().Backup()) {
+				t.Errorf("node %d of the clone is not excluded", id)
+			}
+		}
+		c.stop(c.leader(g).host.NodeID())
+		c.writeAndExpect(g, "real")
+	})
+}
+
+// Only its peers know the stalled beats, since the node was down when they were sent.
+func TestStalledBeatsDoNotExcludeANodeThatMissedThem(t *testing.T) {
+	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
+		c.createBackedUp("a")
+		c.crash(3)
+		var stalled []storedBeat
+		for range 4 {
+			c.wait(heartbeatInterval + heartbeatPoll)
+			beat, _ := c.presentBeat()
+			stalled = append(stalled, beat)
+		}
+		c.crash(1)
+		c.crash(2)
+		c.startAll()
+		for _, beat := range stalled {
+			check(t, c.openTarget().heartbeatKeys().put(t.Context(), beat))
+			c.wait(3 * heartbeatPoll)
+		}
+		c.expectFindings("after the stall")
+	})
+}
+
+// A folder in the place of the object makes the directory refuse to replace it.
+func TestObjectThatCannotBeReplacedIsReported(t *testing.T) {
+	for name, tc := range map[string]struct {
+		key     func(wire.ClusterID) string
+		rewrite func(*cluster)
+	}{
+		"the floor":  {records.FloorKey, (*cluster).sort},
+		"the digest": {records.CatalogDigestKey, func(c *cluster) { c.createBackedUp("b") }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+				c.createBackedUp("a")
+				key := tc.key(c.openTarget().lifeID)
+				file := filepath.Join(c.source.URL, key)
+				check(t, os.Remove(file))
+				check(t, os.Mkdir(file, 0o700))
+				tc.rewrite(c)
+				if why := c.nodes[1].workErrors.first(allWork...); !strings.Contains(why, "replace "+key) {
+					t.Errorf("the node says %q", why)
+				}
+
+				check(t, os.Remove(file))
+				c.wait(rewriteRetryInterval + 2*shipInterval)
+				c.expectFindings("once the object can be replaced")
+				if _, err := os.Stat(file); err != nil {
+					t.Error(err)
+				}
+			})
+		})
+	}
 }

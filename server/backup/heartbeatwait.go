@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/admin/heartbeat"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
@@ -16,23 +17,28 @@ import (
 // A round that the heartbeat refuses is simply repeated. An operator's command runs only once, so
 // it waits until the heartbeat has either advanced or lapsed. This file has those waits.
 
-// awaitHeartbeat looks at the heartbeat of t's folder until isEnough accepts a sighting, or until
-// the beat changes. isEnough must accept a heartbeat that stands still.
-func (s *Shipper) awaitHeartbeat(ctx context.Context, t *target, isEnough func(sighting) bool) (sighting, error) {
-	seen, err := s.lookAtHeartbeat(ctx, t)
-	for first := seen.beat; err == nil && !isEnough(seen) && seen.beat == first; {
-		if err := syncutil.Sleep(ctx, heartbeatPoll); err != nil {
-			return seen, err
-		}
+// awaitHeartbeat looks at the heartbeat of t's folder until isEnough accepts what the node knows,
+// or another cluster proves to run. isEnough must accept a heartbeat that stands still.
+func (s *Shipper) awaitHeartbeat(
+	ctx context.Context,
+	t *target,
+	isEnough func(heartbeat.Watch) bool,
+) (seen sighting, runs bool, err error) {
+	look := func() (_ heartbeat.Watch, err error) {
 		seen, err = s.lookAtHeartbeat(ctx, t)
+		return seen.Watch, err
 	}
-	return seen, err
+	_, runs, err = heartbeat.Await(look, pauseIn(ctx), isEnough)
+	return seen, runs, err
+}
+
+func pauseIn(ctx context.Context) func() error {
+	return func() error { return syncutil.Sleep(ctx, heartbeatPoll) }
 }
 
 // awaitFolder is checkHeartbeat for work that is not repeated soon.
 func (s *Shipper) awaitFolder(ctx context.Context, t *target) error {
-	isDecided := func(seen sighting) bool { return !errors.Is(seen.refusal(), errHeartbeatPending) }
-	seen, err := s.awaitHeartbeat(ctx, t, isDecided)
+	seen, _, err := s.awaitHeartbeat(ctx, t, func(w heartbeat.Watch) bool { return !w.IsWaiting() })
 	if err != nil {
 		return err
 	}
@@ -48,7 +54,7 @@ func (s *Shipper) learnWhosePlace(ctx context.Context, place catalog.Backup) {
 		return
 	}
 	defer t.close()
-	if !errors.Is(s.heartbeats.lastSighting(t).refusal(), errHeartbeatPending) {
+	if !s.heartbeats.lastSighting(t).IsWaiting() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, heartbeatLapse+2*heartbeatPoll)
@@ -59,48 +65,74 @@ func (s *Shipper) learnWhosePlace(ctx context.Context, place catalog.Backup) {
 }
 
 // claimFolder is the last step before `backup configure` stores the settings of t. It fails while
-// another cluster beats there. Otherwise it ends the exclusion of all nodes, and registers the
-// series. The nodes then compare the folder with their logs, as they do after a start.
+// another cluster beats there, or if the bucket takes no beat. Otherwise it ends the exclusion of
+// all nodes, and registers the series. The nodes then compare the folder with their logs, as they
+// do after a start.
 func (s *Shipper) claimFolder(ctx context.Context, t *target) error {
-	ctx, cancel := context.WithTimeout(ctx, heartbeatLapse+probeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, 2*heartbeatLapse+probeTimeout)
 	defer cancel()
-	isFree := func(seen sighting) bool { return seen.isOwn || seen.isStill }
-	seen, err := s.awaitHeartbeat(ctx, t, isFree)
+	seen, runs, err := s.awaitHeartbeat(ctx, t, heartbeat.Watch.IsFree)
 	if err != nil {
 		return err
-	} else if !isFree(seen) {
+	} else if runs {
 		return fmt.Errorf("%s has the heartbeat of another running cluster, "+
 			"such as a clone or the original of this one: choose another location, or stop that cluster", t.settings.To)
 	}
 
-	s.tellBeat(ctx, ownBeat{Token: seen.beat.Token, Admits: t.heartbeatName()})
+	beat, err := s.tryBeat(ctx, t, seen.beat)
+	if err != nil {
+		return fmt.Errorf("%w; %s", err, s.heartbeatNeeds())
+	}
+	s.tellBeat(ctx, ownBeat{Token: beat.Token, Admits: t.heartbeatName()})
 	_, err = s.register(ctx, t)
 	return err
+}
+
+// tryBeat stores the beat that follows read, and waits for the result. It tries a second time,
+// which leaves a key that is full.
+func (s *Shipper) tryBeat(ctx context.Context, t *target, read storedBeat) (beat storedBeat, err error) {
+	for range 2 {
+		beat = s.announceBeat(ctx, t, read)
+		err = s.storeBeat(ctx, t, beat)
+		if err == nil {
+			break
+		}
+	}
+	if err == nil && beat.generation != read.generation {
+		err = t.heartbeatKeys().sweep(ctx, read, beat, 0)
+	}
+	return beat, err
 }
 
 // HasWriter reports whether a running cluster uploads to the life that r reads. It waits until the
 // heartbeat has advanced or lapsed. isOwn says whether the present beat is that of the caller's
 // cluster, which does not count. It is exported for flotilla's own packages.
 func (r *Reader) HasWriter(ctx context.Context, isOwn func() (bool, error)) (bool, error) {
-	for seen := (sighting{}); ; {
-		now := sighting{lookedAt: time.Now()}
-		var err error
-		now.beat, err = getHeartbeat(ctx, withoutRetries(r.bucket), r.Cluster())
-		now.since = time.Now()
-		seen = seen.next(now)
-		if err != nil || seen.isStill || seen.beat.Life != r.Life() {
-			return false, err
+	keys, epoch := heartbeatKeys{withoutRetries(r.bucket), r.Cluster(), r.url}, time.Now()
+	var seen sighting
+	look := func() (heartbeat.Watch, error) {
+		began := time.Now()
+		beat, err := seen.read(ctx, keys)
+		if err != nil {
+			return seen.Watch, err
 		}
-		if own, err := isOwn(); own || err != nil {
-			return false, err
+		look := lookOf(beat, epoch, began)
+		if beat.Token != "" && !beat.Stopped && beat.Life == r.Life() {
+			own, err := isOwn()
+			if err != nil {
+				return seen.Watch, err
+			} else if own {
+				look.Origin = heartbeat.Own
+			}
 		}
-		if seen.exclusion != notExcluded {
-			return true, nil
-		}
-		if err := syncutil.Sleep(ctx, heartbeatPoll); err != nil {
-			return false, err
-		}
+		seen = sighting{Watch: seen.Next(look), beat: beat, lookedAt: began, wasRead: true}
+		return seen.Watch, nil
 	}
+	isEnough := func(w heartbeat.Watch) bool {
+		return w.IsFree() || (seen.beat.Token != "" && seen.beat.Life != r.Life())
+	}
+	_, runs, err := heartbeat.Await(look, pauseIn(ctx), isEnough)
+	return runs, err
 }
 
 // isExcluded reports whether another cluster keeps this node out of a place for good.
@@ -131,9 +163,10 @@ func (s *Shipper) handleShowHeartbeat(ctx context.Context, named ops.BackupPlace
 	}
 
 	seen := <-found
-	reply := ops.Heartbeat{IsExcluded: seen.exclusion == excludedByCluster}
-	if !seen.isStill {
-		reply.Beat, reply.Node, reply.IsOwn = seen.beat.Token, seen.beat.Node, seen.isOwn
+	reply := ops.Heartbeat{IsExcluded: seen.Exclusion() == heartbeat.ByCluster}
+	if !seen.IsStill() {
+		reply.Beat, reply.Node = seen.beat.Token, seen.beat.Node
+		reply.IsOwn = seen.Last().Origin == heartbeat.Own
 	}
 	return reply, nil
 }

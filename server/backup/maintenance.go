@@ -126,6 +126,7 @@ func (s *Shipper) runMaintenance() {
 			s.checkSealAfterStart(view)
 		}
 		settings := view.Backup()
+		s.retryRewrites(settings)
 		if !s.isCoordinator() || settings.IsZero() || !settings.Equal(schedule.settings) {
 			// This node is not the coordinator, there is no backup, or the settings have changed.
 			schedule.restart(settings)
@@ -293,9 +294,9 @@ func (s *Shipper) sortPacks(ctx context.Context, t *target) error {
 		s.log.Warn("the inventory of the backup cannot be merged", "error", err)
 	}
 	// Nor does it harm if the floor stays where it is. Readers then pass more deleted packs.
-	if err := t.raiseFloor(ctx, s.host.View()); err != nil && ctx.Err() == nil {
-		s.log.Warn("the backup cannot record up to where its packs are sorted", "error", err)
-	}
+	s.rewrite(ctx, t, workFloor, func(ctx context.Context, t *target) error {
+		return t.raiseFloor(ctx, s.host.View())
+	})
 	return nil
 }
 

@@ -161,6 +161,7 @@ func (s *Shipper) Findings() (list []protocol.Finding) {
 	}
 
 	list = append(list, s.deletions.findings(s.host.View())...)
+	list = append(list, s.heartbeatFindings()...)
 
 	// Warn about the bucket's own rules for expiring objects (lifecycle rules), and then about what
 	// an earlier history of the cluster has left in the bucket.
@@ -206,6 +207,8 @@ func (s *Shipper) Collectors() []prometheus.Collector {
 		gauge("failing", "1 while some work of this node for the backup fails.", func() float64 {
 			return oneIf[s.workErrors.any()]
 		}),
+		gauge("unguarded", "1 while this node leads group 0 and has stored no heartbeat in the backup for 25 seconds.",
+			func() float64 { return oneIf[s.heartbeatFailure() != nil] }),
 		gauge("incomplete", "Keyspaces and other groups whose newest state the bucket lacked at the last audit, at the leader of group 0.",
 			func() float64 {
 				return float64(len(s.audits.incompleteGroups()) + len(s.audits.mixedKeyspaces()))
@@ -236,6 +239,8 @@ const (
 	workLeftBehind  = "reading an earlier timeline"
 	workLacking     = "comparing an earlier timeline"
 	workGoneNodes   = "looking for uploads of lost nodes"
+	workFloor       = "recording which packs are sorted"
+	workDigest      = "recording which catalog is saved"
 )
 
 // allWork lists the kinds of work. If several fail, Findings reports the first in this order.
@@ -250,7 +255,12 @@ var allWork = []string{
 	workLeftBehind,
 	workLacking,
 	workGoneNodes,
+	workFloor,
+	workDigest,
 }
+
+// maxCauseLength is how much of an error a status shows. It leaves room for a key and some advice.
+const maxCauseLength = 450
 
 // workErrors has the last error of each kind of work, and logs when a failure begins or ends.
 type workErrors struct {
@@ -310,7 +320,7 @@ func (t *workErrors) first(kinds ...string) string {
 	defer t.mu.Unlock()
 	for _, work := range kinds {
 		if err := t.of[work]; err != nil {
-			return fmt.Sprintf("%s fails: %.300s", work, err)
+			return fmt.Sprintf("%s fails: %.*s", work, maxCauseLength, err)
 		}
 	}
 	return ""

@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"bytes"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -51,7 +50,7 @@ func isSealed(parts []bucket.Object, seals []records.Seal, stamps *storage.Stamp
 
 func noteLastPart(ctx context.Context, b bucket.Bucket, life wire.ClusterID, key string) error {
 	at, _ := records.PackTime(key)
-	return b.Put(ctx, records.LastPartKey(life), bytes.NewReader(records.EncodeLastPart(at)))
+	return putNamed(ctx, b, records.LastPartKey(life), records.EncodeLastPart(at))
 }
 
 // readLastPart returns the time that noteLastPart has stored. It returns 0 if there is none, as in

@@ -100,6 +100,7 @@ type Shipper struct {
 	// These are the parts of the Shipper that other files implement:
 	//   - jobs tracks the uploads that run in the background.
 	//   - workErrors has the last error of each kind of work.
+	//   - rewrites has the small objects that the bucket has refused to replace.
 	//   - forkDetector notices if the folder has a later history than this cluster's disks.
 	//   - shutOut stops this node if a recovery has given it up, and gone concerns other such
 	//     nodes.
@@ -111,6 +112,7 @@ type Shipper struct {
 	//   - deletions has the deleted keyspaces that wait long for their last upload.
 	jobs         jobs
 	workErrors   workErrors
+	rewrites     failedRewrites
 	forkDetector forkDetector
 	shutOut      shutOutCheck
 	gone         goneNodes
@@ -170,6 +172,7 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.workErrors.log = s.log
+	s.rewrites.of = map[string]failedRewrite{}
 	s.gaps = map[flotilla.GroupID]flotilla.Index{}
 	s.past = newPastSearch()
 	s.tracker.reset(0)
@@ -180,7 +183,7 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	s.audits.results = map[flotilla.GroupID]auditResult{}
 	s.seriesAtStart = s.syncSeries()
 	s.loadPositions()
-	s.loadExclusions()
+	s.loadHeartbeats()
 	// Merging an empty state makes the fork detector record its start time. That must happen before
 	// the node takes commands.
 	s.mergeHistoryState(historyState{})
@@ -199,6 +202,7 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	lackingService.Serve(s.host, s.serveLacking)
 	tellBeatService.Serve(s.host, s.serveTellBeat)
 	askBeatService.Serve(s.host, s.serveAskBeat)
+	askEarlierBeatService.Serve(s.host, s.serveAskEarlierBeat)
 	node.SetShipper(keyspaceObserver{s})
 	node.SetBackupFigures(s.keyspaceStatus)
 	s.tasks.Go(s.run)

@@ -179,9 +179,9 @@ func TestIdleBackupOnlyBeats(t *testing.T) {
 		c.wait(2 * time.Minute)
 		before := c.requests()
 		c.wait(3 * time.Minute)
-		// Each beat takes a read before it, the write, and a read after it. The markers of
+		// Each beat takes two reads before it, the write, and a read after it. The markers of
 		// recoveries are listed once a minute.
-		const ofHeartbeat = int64(3*(3*time.Minute/heartbeatInterval)) + 3
+		const ofHeartbeat = int64(4*(3*time.Minute/heartbeatInterval)) + 3
 		if c.requests()-before > ofHeartbeat || len(c.files("packs/*")) != 0 {
 			t.Errorf("%d requests while idle, and the packs %v", c.requests()-before, c.files("packs/*"))
 		}

@@ -1,12 +1,14 @@
 package disaster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"time"
 
 	"flotilla/client"
+	"flotilla/internal/admin/heartbeat"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
@@ -43,26 +45,46 @@ func (r *run) checkHeartbeat(ctx context.Context) error {
 	if r.Done || r.KeptQuorum || r.request.WithoutBackup || r.BackupError != "" {
 		return nil
 	}
-	for first := ""; ; {
-		heartbeat, err := call(ctx, r, ops.ShowHeartbeat, r.place)
-		switch {
-		case errors.Is(err, client.ErrUsage):
-			return nil // The survivors run a version before 0.10, which knows no heartbeat.
-		case err != nil:
-			return err
-		case heartbeat.Error != "":
-			return fmt.Errorf("%w: %s", ErrBackupUnreadable, heartbeat.Error)
-		case heartbeat.Beat == "":
-			return nil
-		case first == "":
-			first = heartbeat.Beat
-		case heartbeat.Beat != first && heartbeat.IsOwn:
-			return nil // The survivors have a leader by now.
-		case heartbeat.Beat != first:
-			return &StillBeatingError{heartbeat.Node}
+	var (
+		watch      heartbeat.Watch
+		first, now ops.Heartbeat
+		epoch      = time.Now()
+	)
+	clock := func() heartbeat.Millis { return heartbeat.Millis(time.Since(epoch).Milliseconds()) }
+	look := func() (_ heartbeat.Watch, err error) {
+		began := clock()
+		now, err = r.showHeartbeat(ctx)
+		first = cmp.Or(first, now)
+		// An own beat may be the last that the survivors were told of before they were cut off. So
+		// it proves nothing, like one of an earlier process.
+		origin := heartbeat.Unknown
+		if now.IsOwn {
+			origin = heartbeat.Earlier
 		}
-		if err := syncutil.Sleep(ctx, heartbeatPoll); err != nil {
-			return err
-		}
+		watch = watch.Next(heartbeat.Look{Token: now.Beat, Origin: origin, Began: began, Ended: clock()})
+		return watch, err
 	}
+	isEnough := func(w heartbeat.Watch) bool {
+		haveLeaderByNow := now.IsOwn && now.Beat != first.Beat
+		// The survivors have watched for longer, and report no beat once that is still.
+		return w.IsStill() || now.Beat == "" || haveLeaderByNow
+	}
+	pause := func() error { return syncutil.Sleep(ctx, heartbeatPoll) }
+	_, runs, err := heartbeat.Await(look, pause, isEnough)
+	if runs {
+		return &StillBeatingError{now.Node}
+	}
+	return err
+}
+
+// showHeartbeat has a survivor read the heartbeat.
+func (r *run) showHeartbeat(ctx context.Context) (ops.Heartbeat, error) {
+	reply, err := call(ctx, r, ops.ShowHeartbeat, r.place)
+	switch {
+	case errors.Is(err, client.ErrUsage):
+		return ops.Heartbeat{}, nil // The survivors run a version before 0.10, which knows no heartbeat.
+	case err == nil && reply.Error != "":
+		return ops.Heartbeat{}, fmt.Errorf("%w: %s", ErrBackupUnreadable, reply.Error)
+	}
+	return reply, err
 }

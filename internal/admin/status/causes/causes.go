@@ -315,7 +315,7 @@ var consequences = []struct {
 	{cause: findings.PathOneWay, results: ofLostContact, inOutage: true},
 	{cause: findings.Disk, results: kinds{findings.GrowthRefused}},
 	{cause: findings.GrowthRefused, results: kinds{findings.DiskLow, findings.DiskFilling}},
-	{cause: findings.BackupFailing, results: kinds{findings.BackupBehind}},
+	{cause: findings.BackupFailing, results: kinds{findings.BackupBehind, findings.BackupUnguarded}},
 	{cause: findings.Versions, results: kinds{findings.UpgradePending}},
 }
 

@@ -89,6 +89,7 @@ var (
 	SourceStillFenced   = warning("source_still_fenced", "FlotillaSourceStillFenced")
 	BackupFailing       = warning("backup_failing", "FlotillaBackupFailing")
 	BackupIncomplete    = warning("backup_incomplete", "FlotillaBackupLostObjects")
+	BackupUnguarded     = warning("backup_unguarded", "FlotillaBackupUnguarded")
 	BackupLifecycle     = warning("backup_lifecycle")
 	BackupBehind        = warning("backup_behind", "FlotillaBackupBehind")
 	DiskLow             = warning("disk_low", "FlotillaDiskLow")

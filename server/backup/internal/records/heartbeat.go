@@ -1,8 +1,10 @@
 package records
 
 import (
-	"crypto/sha256"
 	"encoding/hex"
+	"fmt"
+	"strconv"
+	"strings"
 
 	"flotilla/raft/wire"
 )
@@ -20,23 +22,37 @@ type Heartbeat struct {
 	Stopped bool
 	// Life is the one to which the cluster uploads, in hexadecimal.
 	Life string `max:"name"`
+	// Versions counts the uploads to this key, up to this one. It is 0 in generation 0.
+	Versions uint64 `record:",optional"`
+	// IsMirrored says that the beats also go to generation 0. It is false there.
+	IsMirrored bool `record:",optional"`
 }
 
-// HeartbeatKey returns the key of the heartbeat of a cluster. All its lives share that, so a clone
-// sees the heartbeat of its original even if it would begin another life.
-func HeartbeatKey(cluster wire.ClusterID) string {
-	return "heartbeats/" + hex.EncodeToString(cluster[:])
+// HeartbeatKey returns the key of one generation of a cluster's heartbeat. All its lives share
+// that, so a clone sees the heartbeat of its original even if it would begin another life.
+func HeartbeatKey(cluster wire.ClusterID, generation uint64) string {
+	if generation == 0 {
+		return "heartbeats/" + hex.EncodeToString(cluster[:])
+	}
+	return fmt.Sprintf("%s%010d", HeartbeatsFolder(cluster), generation)
+}
+
+// HeartbeatsFolder returns the folder of the generations from 1 on.
+func HeartbeatsFolder(cluster wire.ClusterID) string { return HeartbeatKey(cluster, 0) + "-keys/" }
+
+// HeartbeatGeneration is the reverse of HeartbeatKey, for a key in HeartbeatsFolder.
+func HeartbeatGeneration(cluster wire.ClusterID, key string) (generation uint64, ours bool) {
+	generation, err := strconv.ParseUint(strings.TrimPrefix(key, HeartbeatsFolder(cluster)), 10, 64)
+	return generation, err == nil && key == HeartbeatKey(cluster, generation)
 }
 
 // Encode returns the object at HeartbeatKey.
 func (h Heartbeat) Encode() []byte { return withChecksum(codec.Marshal(&h)) }
 
-// DecodeHeartbeat is the reverse of Encode. An object that cannot be decoded gives the beat of an
-// unknown node, which changes when the object does.
-func DecodeHeartbeat(object []byte) (h Heartbeat) {
+// DecodeHeartbeat is the reverse of Encode.
+func DecodeHeartbeat(object []byte) (h Heartbeat, isIntact bool) {
 	if !decodeChecked(object, &h) || h.Token == "" {
-		sum := sha256.Sum256(object)
-		return Heartbeat{Token: hex.EncodeToString(sum[:16])}
+		return Heartbeat{}, false
 	}
-	return h
+	return h, true
 }

@@ -124,12 +124,15 @@ func (c *testCluster) startClone(t *testing.T, name, bin string) labClone {
 	t.Helper()
 	const script = `ip link set lo up
 		bin=$1; shift
-		while [ $# -gt 0 ]; do "$bin" serve --data "$1" --tls-dir "$2" --listen "$3" >"$1.log" 2>&1 & shift 3; done
+		while [ $# -gt 0 ]; do
+			"$bin" serve --data "$1" --tls-dir "$2" --listen "$3" --http "$4" >"$1.log" 2>&1 &
+			shift 4
+		done
 		wait`
 	// The nodes end with the shell, which is the first process of their namespace.
 	args := []string{"--map-root-user", "--net", "--pid", "--kill-child", "sh", "-c", script, "sh", bin}
 	for _, n := range c.nodes {
-		args = append(args, filepath.Join(c.Path(name), strconv.Itoa(n.ID)), n.TLSDir, n.Peer)
+		args = append(args, filepath.Join(c.Path(name), strconv.Itoa(n.ID)), n.TLSDir, n.Peer, n.HTTP)
 	}
 	cmd := exec.Command("unshare", args...)
 	must(t, cmd.Start())

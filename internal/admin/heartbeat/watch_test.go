@@ -244,7 +244,7 @@ func TestClusterThatIsAloneIsNeverExcluded(t *testing.T) {
 	}
 }
 
-// The disks may have failed to record the tokens. One stalled beat and its mark still prove nothing.
+// The disks may lack the tokens. One stalled beat and its mark still prove nothing.
 func TestOneLateUploadExcludesNobody(t *testing.T) {
 	eachSeed(t, func(w *world) error {
 		w.storeNow(Look{Token: "stored"})

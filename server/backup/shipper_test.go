@@ -126,7 +126,7 @@ func TestOutageIsReportedAndCaughtUp(t *testing.T) {
 		m := c.apply(g, put("k", "1", 0))
 		c.wait(lateAfter)
 		f := c.nodes[1].keyspaceStatus(g)
-		if !slices.Equal(c.findings(), []string{"backup_behind", "backup_failing"}) ||
+		if !slices.Equal(c.findings(), []string{"backup_behind", "backup_unguarded", "backup_failing"}) ||
 			f.BehindSeconds < 60 ||
 			f.Error == "" {
 			t.Errorf("during the outage: %v, %+v", c.findings(), f)

@@ -125,6 +125,13 @@ func TestAChangeReadsOnlyItsKeysInFewRequests(t *testing.T) {
 				t.Errorf("%v has taken %d requests for %d pairs", plan.Counts, m.requests, m.pairs)
 			}
 		}
+
+		// Keys that lie close together are read as a range, in pages of 100.
+		m := &meter{keyspace: k, refuses: true}
+		plan := k.planAt(m, k.change(func() { k.putEvery(2, 1000, "worse") }))
+		if plan.Counts[undo.Revert] != 500 || m.pairs != 999 || m.requests != 10 {
+			t.Errorf("%v has taken %d requests for %d pairs", plan.Counts, m.requests, m.pairs)
+		}
 	})
 }
 

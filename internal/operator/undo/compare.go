@@ -119,13 +119,13 @@ func (c *comparison) savedKeys(yield func(backup.KeyChange, error) bool) {
 	}
 }
 
-// compareEach compares single keys, and reads no other live key.
+// compareEach compares single keys. Its cost depends on their number, and not on the keyspace.
 func (c *comparison) compareEach(ctx context.Context, keys iter.Seq2[backup.KeyChange, error]) error {
-	for batch, err := range lookupBatches(keys, c.Limits) {
+	for batch, err := range lookupBatches(keys) {
 		if err := errors.Join(err, ctx.Err()); err != nil {
 			return err
 		}
-		present, err := lookUp(ctx, c.live, batch)
+		present, err := lookUp(ctx, c.live, batch, c.Limits)
 		if err != nil {
 			return err
 		}

@@ -1,8 +1,10 @@
 package undo
 
 import (
+	"bytes"
 	"context"
 	"iter"
+	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -11,18 +13,26 @@ import (
 )
 
 const (
-	// lookupKeys and lookupBytes bound one request for single keys, so that its answer takes a
+	// batchKeys and batchBytes bound the keys that are compared at once, and so their memory.
+	batchKeys  = 10_000
+	batchBytes = 8 << 20
+	// txnKeys and txnBytes bound one transaction that reads single keys, so that its answer takes a
 	// fraction of a second on a thin link.
-	lookupKeys  = 256
-	lookupBytes = 1 << 20
+	txnKeys  = 256
+	txnBytes = 1 << 20
 	// rangeFraming is the most that a read in a transaction takes besides its key: three tags and
 	// three lengths.
 	rangeFraming = 3 + 3*5
 )
 
-// lookupBatches divides keys into batches for lookUp. It expects each live value to be about as
-// large as the saved ones. A batch is valid until the next one is yielded.
-func lookupBatches(keys iter.Seq2[backup.KeyChange, error], l Limits) iter.Seq2[[]backup.KeyChange, error] {
+// expectedBytes is the size of a read of k and its answer, if the live value is about as large as
+// the saved ones.
+func expectedBytes(k backup.KeyChange) int {
+	return rangeFraming + len(k.Key) + max(len(k.Before.Value), len(k.After.Value))
+}
+
+// lookupBatches divides keys into batches for lookUp. A batch is valid until the next is yielded.
+func lookupBatches(keys iter.Seq2[backup.KeyChange, error]) iter.Seq2[[]backup.KeyChange, error] {
 	return func(yield func([]backup.KeyChange, error) bool) {
 		var batch []backup.KeyChange
 		size := 0
@@ -31,15 +41,13 @@ func lookupBatches(keys iter.Seq2[backup.KeyChange, error], l Limits) iter.Seq2[
 				yield(nil, err)
 				return
 			}
-			added := rangeFraming + len(k.Key) + max(len(k.Before.Value), len(k.After.Value))
-			isFull := len(batch) == min(l.Operations, lookupKeys) || size+added > min(l.Bytes, lookupBytes)
-			if isFull && len(batch) > 0 {
+			batch, size = append(batch, k), size+expectedBytes(k)
+			if len(batch) == batchKeys || size >= batchBytes {
 				if !yield(batch, nil) {
 					return
 				}
 				batch, size = batch[:0], 0
 			}
-			batch, size = append(batch, k), size+added
 		}
 		if len(batch) > 0 {
 			yield(batch, nil)
@@ -47,8 +55,60 @@ func lookupBatches(keys iter.Seq2[backup.KeyChange, error], l Limits) iter.Seq2[
 	}
 }
 
-// lookUp returns the live pair of each key, which is zero if the key is missing.
-func lookUp(ctx context.Context, live Keyspace, batch []backup.KeyChange) ([]mvccwire.KeyValue, error) {
+// lookUp returns the live pair of each key of a sorted batch. It is zero if the key is missing.
+//
+// One range is several times cheaper than a read for each of its keys. So a batch that needs
+// several transactions is read as a range, unless that has more than twice as many keys.
+func lookUp(ctx context.Context, live Keyspace, batch []backup.KeyChange, l Limits) (pairs []mvccwire.KeyValue, _ error) {
+	if fitInTxn(batch, l) < len(batch) {
+		span := mvccwire.KeyRange{Key: batch[0].Key, End: append(bytes.Clone(batch[len(batch)-1].Key), 0)}
+		r, err := live.Range(ctx, &pb.RangeRequest{Key: span.Key, RangeEnd: span.End, CountOnly: true})
+		if err != nil {
+			return nil, err
+		}
+		if r.Count <= 2*int64(len(batch)) {
+			return readSpan(ctx, live, batch, span)
+		}
+	}
+	for rest := batch; len(rest) > 0; rest = batch[len(pairs):] {
+		found, err := readEach(ctx, live, rest[:fitInTxn(rest, l)])
+		if err != nil {
+			return nil, err
+		}
+		pairs = append(pairs, found...)
+	}
+	return pairs, nil
+}
+
+// fitInTxn returns how many of the first keys one transaction can read. That is at least one.
+func fitInTxn(keys []backup.KeyChange, l Limits) int {
+	size := 0
+	for i, k := range keys {
+		size += expectedBytes(k)
+		if i > 0 && (i == min(l.Operations, txnKeys) || size > min(l.Bytes, txnBytes)) {
+			return i
+		}
+	}
+	return len(keys)
+}
+
+// readSpan is lookUp by reading span, a range that contains the batch.
+func readSpan(ctx context.Context, live Keyspace, batch []backup.KeyChange, span mvccwire.KeyRange) ([]mvccwire.KeyValue, error) {
+	pairs := make([]mvccwire.KeyValue, len(batch))
+	byKey := func(k backup.KeyChange, key []byte) int { return bytes.Compare(k.Key, key) }
+	for pair, err := range livePairs(ctx, live, span) {
+		if err != nil {
+			return nil, err
+		}
+		if i, found := slices.BinarySearchFunc(batch, pair.Key, byKey); found {
+			pairs[i] = pair
+		}
+	}
+	return pairs, nil
+}
+
+// readEach is lookUp by one transaction.
+func readEach(ctx context.Context, live Keyspace, batch []backup.KeyChange) ([]mvccwire.KeyValue, error) {
 	reads := &pb.TxnRequest{}
 	for _, k := range batch {
 		reads.Success = append(reads.Success, readOp(&pb.RangeRequest{Key: k.Key}))

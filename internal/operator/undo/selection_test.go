@@ -27,7 +27,11 @@ func TestSelectionsOverlapAndNameWhatSelectsNothing(t *testing.T) {
 			{undo.Keys("pods/team/b", "ns/team", "newer", "ns/team"), "keep newer recreate ns/team recreate pods/team/b", nil},
 			{undo.Keys("a", "ns/", "ns/team2", "z"), "recreate ns/team2", []string{"a", "ns/", "z"}},
 			{undo.Prefixes("pods/team/b", "pods/team/", "pods/team/"), "recreate pods/team/a recreate pods/team/b", nil},
-			{undo.Prefixes("ns/", "ns/t", "ns/s", "ns/u", "pod/"), "recreate ns/team recreate ns/team2", []string{"ns/s", "ns/u", "pod/"}},
+			{
+				undo.Prefixes("ns/", "ns/t", "ns/s", "ns/u", "pod/"),
+				"recreate ns/team recreate ns/team2",
+				[]string{"ns/s", "ns/u", "pod/"},
+			},
 		} {
 			plan := k.plan(backTo(saved, c.keys))
 			expectActions(t, plan.Differences(), c.want)

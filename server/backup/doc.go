@@ -63,6 +63,9 @@
 //	gonenodes.go       shutting the nodes that a recovery has given up out of it
 //	shutout.go         how such a node stops itself
 //	heartbeat.go       showing in the bucket that the cluster runs
+//	heartbeatkeys.go   the keys through which that heartbeat moves
+//	heartbeattokens.go telling the cluster's own beats from others
+//	heartbeatreport.go warning of a heartbeat that cannot be stored
 //	heartbeatwatch.go  staying out of a folder in which another cluster does
 //	heartbeatwait.go   waiting for that heartbeat, in a recovery or a change of the settings
 //	compare.go         comparing it with the survivors of a lost quorum
@@ -90,6 +93,7 @@
 //	coordinator.go     which node maintains the whole folder
 //	maintenance.go     sorting packs into folders
 //	readback.go        reading an object back before deleting those that it replaces
+//	rewrites.go        reporting a small object that the bucket refuses to replace
 //	clock.go           the time by which the retention goes
 //	retention.go       removing what no kept moment needs
 //
@@ -113,6 +117,9 @@
 //	replay.go          Restore
 //	keyhistory.go      KeyHistory: which chains cover a period
 //	keyreplay.go       the changes of some keys in one chain
+//	changeset.go       ChangeSet: what a range of revisions has changed
+//	laterwrites.go     whether a key that they deleted was written since
+//	millisecond.go     refuses a time that is finer than the backup's
 //	restoreeach.go     restoring many keyspaces side by side
 //	presence.go        whether the objects of a dry run's plan exist
 //	retry.go           downloads and listings that resume after a failure
@@ -132,6 +139,7 @@
 //	tenants.go         whose each keyspace of a name was
 //	origins.go         whose data each keyspace has
 //	purge.go           removing a deleted keyspace
+//	versions.go        what a versioned bucket keeps of it
 //	plan.go            what a restore of the whole cluster takes
 //	plansnapshots.go   reading the snapshots that a plan has chosen
 //	furthest.go        the furthest state of a keyspace that such a restore can get

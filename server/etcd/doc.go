@@ -91,6 +91,7 @@
 //	credential.go     the TLS handshake, and which rights a client's certificate gives
 //	open.go           which connections rely on a keyspace being open
 //	trust.go          which keyspaces accept a certificate of a foreign CA
+//	followers.go      recording the clusters that copy a keyspace
 //	standby.go        what a standby cluster may do here; the certificates of a source cluster
 //	reject.go         telling a client why its connection is refused
 //	suspend.go        revoked certificates, suspended keyspaces, and a node that is cut off

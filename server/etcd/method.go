@@ -269,6 +269,7 @@ var api = []method{
 	},
 
 	{name: ops.SiteMethod, nodeLevel: true, unary: (*call).describeSite},
+	{name: ops.OrphansMethod, nodeLevel: true, unary: (*call).settleOrphans},
 
 	// These methods of gRPC's health service need no keyspace. As in etcd, they know only the
 	// service name "".

@@ -16,14 +16,25 @@
 //	listing.go          shows the progress of a long listing
 //	purge.go            removes a deleted keyspace from the backup
 //	purgechoice.go      which keyspaces of a name a purge takes, and what it advises for the rest
-//	purgecopies.go      finds the copies that keep a purge from being complete
+//	purgeremnants.go    the places that keep a purge from being complete, and its verdict
+//	purgesearch.go      the search for those, and whose data a repeated purge looks for
+//	purgecopies.go      finds the copies among them, here and in other clusters
+//	purgeversions.go    finds the noncurrent versions in the bucket
 //	purgeguard.go       refuses a forced purge while the cluster has the keyspace
 //	restore.go          keyspace restore; see flotilla/internal/operator/keyspacerestore
 //	restoreconfirm.go   says what a restore changes, and asks for confirmation
 //	restoreusers.go     reads a deleted keyspace's last Auth, and advises on the users of a restore
 //	past.go             which tenant's past is read, and how far the backup reaches
+//	pastchanges.go      what some revisions have changed, for an undo
+//	times.go            reads the times that commands take
+//	valueparts.go       finds the parts in which two values differ
+//	valuediff.go        formats values and their differences
+//	historyreach.go     whether a history has its whole period
+//	historyprint.go     prints a history
 //	history.go          backup history and backup get
 //	undo.go             keyspace undo; see flotilla/internal/operator/undo
+//	undoflags.go        its command line
+//	undoresult.go       says what an undo does and leaves, and chooses its exit code
 //	undolive.go         reaches the running keyspace, and checks that it can take an undo
 //	undodiff.go         prints the difference that an undo would write
 //	snapshot.go         snapshot, with snapshotsave.go and snapshotinspect.go

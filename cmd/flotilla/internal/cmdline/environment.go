@@ -22,7 +22,7 @@ func EnvName(flag string) string {
 // meant for.
 var dangerous = []string{
 	"force", "unsafe-force", "yes", "accept-loss", "accept-empty", "committed-only", "prefix", "unencrypted",
-	"partial", "stale", "finalize",
+	"partial", "stale", "finalize", "accept-unchecked",
 	"earlier", "data-only", "gone", "renumber", "move-clients", "source-lost", "ignore-writers", "compact",
 	"without-backup", "lost-disk", "all", "no-home",
 	"resume-backup", "not-a-drill", "other-tenant", "keep-certificates", "saved-users",

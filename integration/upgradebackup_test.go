@@ -159,6 +159,7 @@ func (c *testCluster) awaitExcluded(t *testing.T, lab labClone) {
 }
 
 func isExcluded(dataDir string) bool {
-	names, _ := os.ReadFile(filepath.Join(dataDir, "backup-excluded")) // Most nodes have no such file.
+	// Most nodes have no such file.
+	names, _ := os.ReadFile(filepath.Join(dataDir, "backup-excluded"))
 	return strings.Contains(string(names), "heartbeats/")
 }

@@ -12,7 +12,8 @@ import (
 // Restore, whatever was compacted. They must not be asked about earlier revisions.
 
 // Written is a key that some revisions have written. Before and After are its pairs before the
-// first of them and after the last. They have no Key, and are zero if the key did not exist.
+// first of them and after the last. They have no Key, and are zero if the key did not exist. It is
+// exported for flotilla's own packages.
 type Written struct {
 	Key           []byte
 	Before, After mvccwire.KeyValue

@@ -274,7 +274,7 @@ groups:
           max without (instance) (flotilla_findings{
           code!~"node_(down|failed)|group_(leaderless|short)|rebuilding|panic|replica_(lagging|out_of_service|outvoted|diverged)|replicas_disagree",
           code!~"disk_(low|slow)|growth_refused|memory_full|keyspace_(full|filling)|leases_overflow|limit_near|certificate_expiring|client_certificate|upgrade_pending",
-          code!~"backup_(failing|incomplete|behind)|link_(behind|diverged|quota|stalled|voters)|source_.*|standby_.*",
+          code!~"backup_(failing|incomplete|behind|unguarded)|link_(behind|diverged|quota|stalled|voters)|source_.*|standby_.*",
           code!~"keyspace_suspended|maintenance|replacement_off|checks_off|versions|no_report"}) > 0
         for: 5m
         labels:

@@ -184,7 +184,8 @@ func (last sentBeat) placeAfter(read storedBeat, at level.Level) (next storedBea
 		return storedBeat{}
 	}
 	if read == (storedBeat{}) {
-		read.generation = last.generation // The bucket may still count the versions of deleted keys.
+		// The bucket may still count the versions of deleted keys.
+		read.generation = last.generation
 	}
 	next.generation, next.Versions = read.generation, read.Versions
 	if last.generation == read.generation {

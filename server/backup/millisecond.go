@@ -21,6 +21,7 @@ type MillisecondError struct {
 	Before, After int64
 }
 
+// Error names both revisions. It is exported for flotilla's own packages.
 func (e *MillisecondError) Error() string {
 	at, millisecond := e.At.UTC().Format(time.RFC3339Nano), e.At.UnixMilli()
 	if e.Before == 0 {

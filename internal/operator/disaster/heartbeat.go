@@ -82,7 +82,8 @@ func (r *run) showHeartbeat(ctx context.Context) (ops.Heartbeat, error) {
 	reply, err := call(ctx, r, ops.ShowHeartbeat, r.place)
 	switch {
 	case errors.Is(err, client.ErrUsage):
-		return ops.Heartbeat{}, nil // The survivors run a version before 0.10, which knows no heartbeat.
+		// The survivors run a version before 0.10, which knows no heartbeat.
+		return ops.Heartbeat{}, nil
 	case err == nil && reply.Error != "":
 		return ops.Heartbeat{}, fmt.Errorf("%w: %s", ErrBackupUnreadable, reply.Error)
 	}

@@ -125,7 +125,8 @@ func TestChangedPartsCoverEveryChange(t *testing.T) {
 		for _, p := range changedParts(a, b) {
 			rebuilt, done = slices.Concat(rebuilt, a[done:p.Start], b[p.ReplStart:p.ReplEnd]), p.End
 		}
-		if rebuilt = append(rebuilt, a[done:]...); !bytes.Equal(rebuilt, b) {
+		rebuilt = append(rebuilt, a[done:]...)
+		if !bytes.Equal(rebuilt, b) {
 			t.Fatalf("the parts turn %q into %q, want %q", a, rebuilt, b)
 		}
 		if describeValues(string(a), string(b)) == "" {

@@ -18,7 +18,7 @@ import (
 // It is exported for flotilla's own packages.
 type Provenance struct {
 	// Tenant, Lineage and CopyOf are those of the keyspace from which the data comes. Lineage is
-	// not 0 if Tenant is not.
+	// not 0 if Tenant is not. CopyOf also has unknownSource if that keyspace is untraced.
 	Tenant, Lineage uint64
 	CopyOf          []uint64 `max:"copies"`
 	// Holder identifies that keyspace's cluster and name (holderTag). LastBelow, unless it is 0,
@@ -34,13 +34,21 @@ type Provenance struct {
 	OtherTenant bool
 }
 
+// unknownSource stands in Provenance.CopyOf for data of unknown origin. So that mark goes wherever
+// the sources go, as into an export or through the backup. Tenant ids are odd, so it is none.
+const unknownSource = 2
+
 // Provenance returns the provenance of a keyspace that begins with the data of g, which belongs to
 // the given cluster. It is exported for flotilla's own packages.
 func (g *Group) Provenance(cluster wire.ClusterID) Provenance {
+	sources := g.CopyOf
+	if g.UntracedAt != 0 {
+		sources = Provenance{Tenant: unknownSource}.Sources(sources, 0)
+	}
 	return Provenance{
 		Tenant:  g.TenantID(cluster),
 		Lineage: g.LineageID(cluster),
-		CopyOf:  g.CopyOf,
+		CopyOf:  sources,
 		Holder:  holderTag(cluster, g.OwnName()),
 	}
 }
@@ -95,12 +103,21 @@ func (s *pendingView) recordProvenance(g *Group, p Provenance) {
 	if p.Follows || (p.Tenant == g.Tenant && g.Lineage == 0) {
 		g.Lineage = p.Lineage
 	}
+	if s.Level() >= level.Version11 && slices.Contains(p.CopyOf, unknownSource) {
+		p.CopyOf = without(p.CopyOf, func(tenant uint64) bool { return tenant == unknownSource })
+		g.UntracedAt = max(g.UntracedAt, cmp.Or(s.untracedAt(p.Tenant), g.ID))
+	}
 	g.CopyOf = p.Sources(g.CopyOf, g.Tenant)
-	for source := range s.Live() {
-		if source.UntracedAt > g.UntracedAt && source.TenantID(s.Identity.ClusterID) == p.Tenant {
-			g.UntracedAt = source.UntracedAt
+}
+
+// untracedAt returns the highest UntracedAt among the keyspaces of a tenant, or 0 if they are gone.
+func (s *View) untracedAt(tenant uint64) (at wire.GroupID) {
+	for g := range s.Live() {
+		if g.UntracedAt > at && g.TenantID(s.Identity.ClusterID) == tenant {
+			at = g.UntracedAt
 		}
 	}
+	return at
 }
 
 // IsUntraced reports whether data with this provenance may be any tenant's, like that of a file

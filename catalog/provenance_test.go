@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"slices"
 	"testing"
 
 	"flotilla/internal/format/level"
@@ -33,6 +34,14 @@ func TestOnlyDataOfUnknownOriginIsUntraced(t *testing.T) {
 		if got := rowOf(c, name).UntracedAt; got != want {
 			t.Errorf("%s is untraced at %d, want %d", name, got, want)
 		}
+	}
+
+	// A backup or an export has the provenance after all keyspaces of that tenant are gone.
+	saved := c.View().ProvenanceOfCopy(imported, "restored")
+	wantOutcomes(t, apply(t, c, 1, DeleteGroup{ID: imported}), Done)
+	bring("restored", saved)
+	if g := rowOf(c, "restored"); g.UntracedAt != g.ID || slices.Contains(g.CopyOf, unknownSource) {
+		t.Errorf("a restored import is untraced at %d, and has the sources %v", g.UntracedAt, g.CopyOf)
 	}
 	wantRoundTrips(t, c, path)
 }

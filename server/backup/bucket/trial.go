@@ -24,13 +24,6 @@ type Trial struct {
 	created []string
 }
 
-// IsUnprepared reports whether b is a directory that takes no objects yet, or does not exist. It is
-// exported for flotilla's own packages.
-func IsUnprepared(b Bucket) bool {
-	d, isDirectory := b.(directory)
-	return isDirectory && isAbsent(d.path(partialFolder))
-}
-
 // BeginTrial returns a Trial in b, or nil if b takes objects already.
 func BeginTrial(b Bucket) (*Trial, error) {
 	d, isDirectory := b.(directory)

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"io"
 	"iter"
+	"net"
+	"net/http"
 	"slices"
 	"strings"
 
@@ -15,6 +17,18 @@ import (
 )
 
 var _ storage.Versioner = (*s3)(nil)
+
+// IsOutage reports whether err is a failure of the server or the network, which a repeat may not
+// meet. A request that the server denies or does not implement is none. It is exported for
+// flotilla's own packages.
+func IsOutage(err error) bool {
+	if r, ok := errors.AsType[minio.ErrorResponse](err); ok {
+		isServerError := r.StatusCode >= http.StatusInternalServerError && r.StatusCode != http.StatusNotImplemented
+		return isServerError || r.StatusCode == http.StatusTooManyRequests
+	}
+	_, isNetworkError := errors.AsType[net.Error](err)
+	return isNetworkError || errors.Is(err, storage.ErrThrottled) || errors.Is(err, io.ErrUnexpectedEOF)
+}
 
 // KeepsVersions implements storage.Versioner.
 func (b *s3) KeepsVersions(ctx context.Context, probe string) (bool, error) {

@@ -61,3 +61,27 @@ func TestOnlyARuleThatSparesNoVersionCounts(t *testing.T) {
 		}
 	}
 }
+
+// An operator may vouch for versions that cannot be listed, but not for those that a repeat lists.
+func TestOnlyAFailingServerIsAnOutage(t *testing.T) {
+	for status, want := range map[int]bool{
+		http.StatusInternalServerError: true,
+		http.StatusForbidden:           false,
+		http.StatusNotImplemented:      false,
+	} {
+		b := openVersioner(t, func(w http.ResponseWriter, r *http.Request, healthy http.Handler) {
+			if r.URL.Query().Has("versions") {
+				w.WriteHeader(status)
+			} else {
+				healthy.ServeHTTP(w, r)
+			}
+		})
+		var failure error
+		for _, err := range b.NoncurrentVersions(t.Context(), "packs/") {
+			failure = err
+		}
+		if failure == nil || bucket.IsOutage(failure) != want {
+			t.Errorf("the status %d gives %v, want an outage: %t", status, failure, want)
+		}
+	}
+}

@@ -99,12 +99,16 @@ func (s *search) commandForCopy(o ops.Origin) textutil.Command {
 	return purge
 }
 
-// findFollowers adds the other clusters that have copied a purged tenant.
-func (s *search) findFollowers() {
+// findFollowers adds the other clusters that have copied a purged tenant, or a copy of it.
+func (s *search) findFollowers() error {
 	for _, f := range s.present.Followers {
+		followed, err := s.followedBy(f)
+		if err != nil {
+			return err
+		}
 		switch place := aside.NameFollower(f); {
-		case f.HasAny || slices.ContainsFunc(f.Tenants, s.isPurgedTenant):
-			s.found.addUnchecked(aside.DescribeFollower(f, s.name)+endOfFollower(f), place)
+		case followed != "":
+			s.found.addUnchecked(aside.DescribeFollower(f, followed)+endOfFollower(f), place)
 		case s.lacksTenant() && s.hasDeletedTenant(f):
 			s.found.addUnchecked(fmt.Sprintf(
 				"%s has copied a keyspace that is deleted here, "+
@@ -127,6 +131,25 @@ func (s *search) findFollowers() {
 	default:
 		s.found.remarks = append(s.found.remarks, aside.UnrecordedFollowers)
 	}
+	return nil
+}
+
+// followedBy returns the name under which f has got data of a purged tenant, or "".
+func (s *search) followedBy(f catalog.Follower) (name string, _ error) {
+	if f.HasAny || slices.ContainsFunc(f.Tenants, s.isPurgedTenant) {
+		return s.name, nil
+	}
+	// A copy that still exists fails the purge by itself.
+	if !s.hasDeletedTenant(f) {
+		return "", nil
+	}
+	past, err := s.past()
+	for _, k := range past {
+		if s.isCopy(k) && f.MayHave(k.Lineage) {
+			return k.OwnName, nil
+		}
+	}
+	return "", err
 }
 
 // endOfFollower says how a purge learns that f has deleted its copy.

@@ -77,7 +77,9 @@ func (s *search) run() (*remnants, error) {
 		return nil, err
 	}
 	s.findCopies()
-	s.findFollowers()
+	if err := s.findFollowers(); err != nil {
+		return nil, err
+	}
 	return &s.found, s.findVersions()
 }
 
@@ -89,7 +91,7 @@ func (s *search) prepare() (err error) {
 	}
 	// A keyspace of unknown origin matters if it is younger than the tenant's first group, which
 	// may have left the backup before this purge.
-	isUntraced := func(o ops.Origin) bool { return o.UntracedAt != 0 && s.isLater(o.Group) }
+	isUntraced := func(o ops.Origin) bool { return o.UntracedAt != 0 }
 	if len(s.plan.groups) == 0 || slices.ContainsFunc(s.present.Keyspaces, isUntraced) {
 		if err := s.addPurgedEarlier(); err != nil {
 			return err
@@ -169,6 +171,11 @@ func (s *search) isPurgedTenant(id uint64) bool {
 	return id != 0 && slices.ContainsFunc(s.plan.purged, func(k backup.Namesake) bool {
 		return k.Tenant == id || k.Lineage == id
 	})
+}
+
+// isCopy reports whether k has got data of a purged tenant.
+func (s *search) isCopy(k backup.PastKeyspace) bool {
+	return slices.ContainsFunc(k.CopyOf, s.isPurgedTenant)
 }
 
 // lacksTenant reports whether no catalog that can be read says whose a purged group was.

@@ -9,16 +9,20 @@ import (
 
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
+	"flotilla/server/backup/bucket"
 )
 
 // oldVersions is the place that a versioned bucket adds.
 const oldVersions = "the bucket's noncurrent versions"
 
-// findVersions adds the noncurrent versions that have data of a purged tenant.
+// findVersions adds the noncurrent versions that have data of a purged tenant. An outage of the
+// bucket fails the search, since nobody needs to vouch for what a repeat can check.
 func (s *search) findVersions() error {
 	ctx := s.c.BaseCtx
 	keeps, err := s.reader.KeepsVersions(ctx)
-	if err != nil {
+	if bucket.IsOutage(err) {
+		return err
+	} else if err != nil {
 		s.found.addUnchecked(fmt.Sprintf(
 			"the bucket does not tell whether it keeps noncurrent versions (%v): allow s3:GetBucketVersioning", err),
 			oldVersions)
@@ -34,15 +38,20 @@ func (s *search) findVersions() error {
 	found, err := s.reader.OldVersions(ctx, query)
 	where := "the bucket keeps noncurrent versions below " + strings.Join(found.Folders, " and ")
 	end := describeExpiry(found, time.Now())
+	// What this command has just deleted is among the versions, whether or not they can be read.
+	hasDeleted := len(s.plan.groups) > 0
 	switch {
+	case bucket.IsOutage(err) || bucket.IsOutage(found.Unread):
+		return cmp.Or(err, found.Unread)
 	case err != nil:
-		s.found.addUnchecked(fmt.Sprintf("%s, and flotilla cannot check them for data of %s, "+
-			"which needs s3:ListBucketVersions (%v): %s", where, s.name, err, end), oldVersions)
+		advice := fmt.Sprintf("%s, and flotilla cannot check them for data of %s, "+
+			"which needs s3:ListBucketVersions (%v): %s", where, s.name, err, end)
+		s.found.all = append(s.found.all, remnant{places: []string{oldVersions}, advice: advice, isSeen: hasDeleted})
 	case found.Unread != nil:
 		advice := fmt.Sprintf("%s that are old enough to have data of %s, "+
 			"and cannot be read, which needs s3:GetObjectVersion (%v): %s", where, s.name, found.Unread, end)
 		// Without the time of the deletion, a repeat could not tell when the right ones are gone.
-		isSeen := !query.GoneBy.IsZero() || len(s.plan.groups) > 0
+		isSeen := !query.GoneBy.IsZero() || hasDeleted
 		s.found.all = append(s.found.all, remnant{places: []string{oldVersions}, advice: advice, isSeen: isSeen})
 	case len(found.Folders) > 0:
 		s.found.addSeen(fmt.Sprintf("%s with data of %s: %s", where, s.name, end), oldVersions)
@@ -63,8 +72,7 @@ func (s *search) versionQuery() (backup.VersionQuery, error) {
 	}
 	query := backup.VersionQuery{Names: []string{s.name}}
 	for _, k := range past {
-		isCopy := slices.ContainsFunc(k.CopyOf, s.isPurgedTenant) && s.isGone(k)
-		isSelected[k.Group] = isCopy || s.isPurgedGroup(k.Group)
+		isSelected[k.Group] = (s.isCopy(k) && s.isGone(k)) || s.isPurgedGroup(k.Group)
 		if isSelected[k.Group] && !slices.Contains(query.Names, k.OwnName) {
 			query.Names = append(query.Names, k.OwnName)
 		}

@@ -30,8 +30,9 @@ const (
 	ScopeProxy Scope = 4
 	// ScopeStandby is for a standby, which is another cluster that follows this one. Over etcd's
 	// API, it allows reading every keyspace and the catalog's record of it, raising and lifting
-	// alarms, and renewing leases. It allows no other change, and Rights.ReadOnly is always set
-	// with it. MayRead reports false, because the scope allows nothing outside etcd's API.
+	// alarms, renewing leases, and reporting the copies that it has deleted. It allows no other
+	// change, and Rights.ReadOnly is always set with it. MayRead reports false, because the scope
+	// allows nothing outside etcd's API.
 	ScopeStandby Scope = 5
 )
 

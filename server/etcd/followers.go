@@ -78,7 +78,9 @@ func (c *call) recordFollowerOfWatch() {
 
 // settleOrphans serves ops.OrphansMethod.
 func (c *call) settleOrphans(request []byte) (encoded, error) {
-	if rights := c.conn.rights; rights.Scope != pki.ScopeStandby && rights.Scope != pki.ScopeCluster {
+	rights := c.conn.rights
+	isAdministrator := rights.Scope == pki.ScopeCluster && !rights.ReadOnly
+	if rights.Scope != pki.ScopeStandby && !isAdministrator {
 		return nil, status.Error(codes.PermissionDenied, "flotilla: only a standby reports which copies it has deleted")
 	}
 	erased, err := ops.DecodeOrphans(request)

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -17,6 +18,7 @@ import (
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"
+	"flotilla/server/backup/internal/storage"
 )
 
 // A name says little about a place: one path may lead to another disk at each node, and two paths
@@ -35,19 +37,21 @@ type probe struct {
 	Key      string
 }
 
-// checkNotEmptied fails if the backup goes or has gone to the directory of t, and that has nothing
-// left of it. Nothing tells an emptied directory from a mount point without its file system, where
+// checkNotEmptied fails if the backup goes or has gone to the directory of t, and that has lost
+// it. Nothing tells an emptied directory from a mount point without its file system, where
 // the backup would go to the node's own disk.
 func (s *Shipper) checkNotEmptied(ctx context.Context, t *target) error {
 	isHere := func(b catalog.Backup) bool { return isAt(b, t.settings.To, t.settings.Endpoint) }
-	if _, wasUsed := lastRemembered(s.host.View(), isHere); !wasUsed || !bucket.IsUnprepared(t.bucket) {
+	if _, wasUsed := lastRemembered(s.host.View(), isHere); !wasUsed || bucket.IsS3(t.settings.To) {
 		return nil
 	}
-	// A copy of the backup may lack the empty folder that Prepare makes.
-	if lives, _ := findLives(ctx, t.bucket); len(lives) > 0 {
+	lives, err := findLives(ctx, t.bucket)
+	if len(lives) > 0 {
 		return nil
+	} else if err != nil && !errors.Is(err, storage.ErrEmpty) && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("node %d cannot read %s: %w", s.host.NodeID(), t.settings.To, err)
 	}
-	return fmt.Errorf("the backup was in %s, but node %d finds nothing of it there: "+
+	return fmt.Errorf("the backup was in %s, but node %d no longer finds it there: "+
 		"mount its file system; or add --anew if that backup is gone, and a new one is to begin in this directory",
 		t.settings.To, s.host.NodeID())
 }

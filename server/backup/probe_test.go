@@ -52,10 +52,18 @@ func TestEmptiedDirectoryIsNotTakenForTheOldOne(t *testing.T) {
 	}
 }
 
-func TestEmptiedDirectoryIsTakenAnew(t *testing.T) {
+func TestEmptiedDirectoryIsTakenOnlyAnew(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		last := c.putAndShip(c.createBackedUp("a"), "1")
-		c.setBucketUp(false)
+		// A shell's "rm -r DIR/*" leaves the hidden folder.
+		visible, err := filepath.Glob(filepath.Join(c.source.URL, "[^.]*"))
+		check(t, err)
+		for _, path := range visible {
+			check(t, os.RemoveAll(path))
+		}
+		if err := c.nodes[1].Configure(t.Context(), catalog.Backup{To: c.source.URL}); err == nil {
+			t.Error("the directory is taken for the old one")
+		}
 		c.configure(catalog.Backup{Series: 1})
 		c.wait(time.Minute)
 		c.expect("a", Moment{}, last)

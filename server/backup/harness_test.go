@@ -298,6 +298,14 @@ func (c *cluster) apply(g flotilla.GroupID, command []byte) (m recordedState) {
 	return m
 }
 
+// putAndShip has a keyspace apply a put, and waits until the backup has it.
+func (c *cluster) putAndShip(g flotilla.GroupID, value string) recordedState {
+	c.t.Helper()
+	state := c.apply(g, put("k", value, 0))
+	c.wait(shipInterval)
+	return state
+}
+
 func put(key, value string, lease int64) []byte {
 	return mvccwire.Request(mvccwire.OpPut, mvccwire.AppendInt(
 		mvccwire.AppendBytes(mvccwire.AppendBytes(nil, 1, []byte(key)), 2, []byte(value)), 3, lease,

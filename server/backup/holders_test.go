@@ -49,14 +49,6 @@ func (c *cluster) beginRestore(beforeSwap func()) (successor wire.GroupID) {
 	return successor
 }
 
-// putAndShip has a keyspace apply a put, and waits until the backup has it.
-func (c *cluster) putAndShip(g wire.GroupID, value string) recordedState {
-	c.t.Helper()
-	state := c.apply(g, put("k", value, 0))
-	c.wait(shipInterval)
-	return state
-}
-
 func (c *cluster) delete(name string) {
 	c.t.Helper()
 	check(c.t, c.nodes[1].host.Admin().DeleteKeyspace(c.t.Context(), name))

@@ -76,6 +76,47 @@ func TestChangeSetRefusesARecovery(t *testing.T) {
 	})
 }
 
+// The lease makes no revision, so the base has the revision of the change, at a later log index.
+func TestChangeSetGoesOnFromABaseWithItsRevision(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		c.apply(g, put("k", "v", 0))
+		c.apply(g, deleteAllKeys)
+		c.wait(2 * shipInterval)
+		c.apply(g, mvccwire.Request(mvccwire.OpLeaseGrant, mvccwire.AppendInt(mvccwire.AppendInt(nil, 1, 600), 2, 7)))
+		c.wait(2 * shipInterval)
+		c.configure(catalog.Backup{Series: 100})
+		c.putAndShip(g, "again")
+		c.expectChanges(3, 3, false, "k: v @2 -> written later")
+	})
+}
+
+// The backup has no commands from between a restore and the first base after it.
+func TestChangeSetDoubtsACompactionBeforeTheFirstBaseOfARestore(t *testing.T) {
+	for _, compacts := range []bool{false, true} {
+		simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+			g := c.createBackedUp("a")
+			c.apply(g, put("k", "v", 0))
+			c.apply(g, deleteAllKeys)
+			c.wait(2 * shipInterval)
+			c.setBucketUp(false)
+			g = c.replace(c.nodes[1], "a", g).Group
+			c.apply(g, put("k", "again", 0))
+			c.apply(g, deleteAllKeys)
+			want := "k: v @2 -> written later"
+			if compacts {
+				c.apply(g, put("other", "v", 0))
+				last := c.apply(g, deleteAllKeys)
+				c.apply(g, mvccwire.Request(mvccwire.OpCompact, mvccwire.AppendInt(nil, 1, last.revision)))
+				want = "k: v @2 -> "
+			}
+			c.setBucketUp(true)
+			c.wait(4 * shipInterval)
+			c.expectChanges(3, 3, compacts, want)
+		})
+	}
+}
+
 // The later bases have no trace of the key, and the search goes on from one of them.
 func TestChangeSetFindsACompactedLaterWrite(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {

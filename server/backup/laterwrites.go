@@ -56,7 +56,7 @@ func (a *account) findLaterWrites(ctx context.Context, set *ChangeSet) error {
 			return fmt.Errorf("%w: group %d of another tenant has had the name since", ErrNoMoment, l.base.Group)
 		}
 		if i > 0 {
-			if err := set.closeState(); err != nil {
+			if err := a.enterRestored(ctx, set, l); err != nil {
 				return err
 			}
 		}
@@ -76,6 +76,9 @@ func (a *account) findLaterWrites(ctx context.Context, set *ChangeSet) error {
 		case first+i == len(legs)-1:
 			return a.unreadableSince(complete.UnixMilli())
 		}
+		if err := a.checkReachesDeletion(ctx, l.history.id(), set.state.machine.Summary()); err != nil {
+			return err
+		}
 		absence, err := a.absenceAtEnd(ctx, l.base.Group)
 		if err != nil {
 			return err
@@ -85,6 +88,29 @@ func (a *account) findLaterWrites(ctx context.Context, set *ChangeSet) error {
 		}
 	}
 	return nil
+}
+
+// enterRestored moves set.state to the first base of l, a keyspace that a restore has made. The
+// writes between the restore and that base are only in the base's history. The restore has compacted
+// at a revision that wrote nothing, so a compaction at any other has removed some of them.
+func (r *Reader) enterRestored(ctx context.Context, set *ChangeSet, l leg) (err error) {
+	if err := set.closeState(); err != nil {
+		return err
+	}
+	set.state, err = r.loadBase(ctx, l.base)
+	if err != nil {
+		return err
+	}
+	compacted := set.state.machine.Summary().Compacted
+	if compacted == 0 {
+		return nil
+	}
+	unwritten, err := set.state.machine.FirstUnwritten(compacted, compacted)
+	if err == nil && unwritten == 0 {
+		err = fmt.Errorf("%w: %s was restored, and compacted before its backup went on at %s",
+			ErrNoMoment, l.base.Name, formatTime(l.base.Last))
+	}
+	return err
 }
 
 // searchLeg replays l from set.state, or from a base if that is nil, and marks the deleted keys
@@ -100,7 +126,8 @@ func (r *Reader) searchLeg(ctx context.Context, set *ChangeSet, l leg) error {
 	for _, stage := range stages {
 		// The temporary store grows with each change, and loading a base takes time. Doing so only
 		// when the changes outweigh the base keeps both within about twice their minimum.
-		if set.state == nil || replayed > stage.base.size() {
+		// A state before the base, with the same revision, lacks commands that the stage lacks too.
+		if set.state == nil || set.state.index < stage.base.To || replayed > stage.base.size() {
 			if err := r.restartFrom(ctx, set, stage.base); err != nil {
 				return err
 			}

@@ -98,6 +98,8 @@ type KeyHistory struct {
 	Changes int
 	// Existed says that a selected key existed at the end of the period, or before a marker.
 	Existed bool
+	// HasRestore says that an EntryRestore is listed. A key may have come and gone just before it.
+	HasRestore bool
 	// Longer is set if one key is selected. It is another key of the period that begins with it.
 	Longer []byte
 	// AtSince is the number of changes in the millisecond of the query's Since.
@@ -194,16 +196,16 @@ func (a *account) readKeyHistory(ctx context.Context, q KeyQuery, h *KeyHistory)
 		if stopped {
 			continue
 		}
-		if err := a.judgeEnd(ctx, l, q.Until, h); err != nil {
+		if err := a.judgeEnd(ctx, l, x.last, q.Until, h); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// judgeEnd is called when l is listed to its end. It sets h.Complete, and notes the changes that
-// are known to be missing between that end and until.
-func (a *account) judgeEnd(ctx context.Context, l leg, until time.Time, h *KeyHistory) error {
+// judgeEnd is called when l is listed to its end, the state last. It sets h.Complete, and notes the
+// changes that are known to be missing between that end and until.
+func (a *account) judgeEnd(ctx context.Context, l leg, last mvccwire.Summary, until time.Time, h *KeyHistory) error {
 	complete, lost := timeAt(l.end.Last), error(nil)
 	if l.afterGap == nil {
 		complete, lost = a.completeUntil(l.chain)
@@ -225,6 +227,12 @@ func (a *account) judgeEnd(ctx context.Context, l leg, until time.Time, h *KeyHi
 	}
 	if err := a.unreadableSince(complete.UnixMilli()); err != nil {
 		return fmt.Errorf("%w; --until %s lists the changes before that", err, end)
+	}
+	if err := a.checkReachesDeletion(ctx, l.history.id(), last); errors.Is(err, ErrNoMoment) {
+		h.lacks("the backup of %s ends at revision %d at %s, and lacks uploads from before its deletion",
+			name, last.Revision, end)
+	} else if err != nil {
+		return err
 	}
 	absence, err := a.absenceAtEnd(ctx, l.base.Group)
 	if absence != nil {

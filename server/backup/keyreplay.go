@@ -31,6 +31,8 @@ type keyReplay struct {
 	revision  int64
 	// takesNoWrites and precedesRecovery describe the last state, as the methods of State do.
 	takesNoWrites, precedesRecovery bool
+	// last is the summary of that state.
+	last mvccwire.Summary
 }
 
 // run replays l. If l begins after query.Since, it first lists the marker, and the keys of l's
@@ -86,6 +88,7 @@ func (x *keyReplay) run(ctx context.Context, l leg, marker Entry) (stopped bool,
 		err = errors.Join(x.lookAtKeys(), x.checkBounds(ctx, c, times))
 	}
 	x.takesNoWrites, x.precedesRecovery = x.state.TakesNoWrites(), times.precedesRecovery
+	x.last = x.state.machine.Summary()
 	return stopped, err
 }
 
@@ -239,6 +242,7 @@ func (x *keyReplay) listEvent(e mvcc.Event) error {
 // listMarker lists a marker at the present state, and the selected keys as they stand.
 func (x *keyReplay) listMarker(marker Entry) error {
 	marker.Time, marker.Revision = x.state.Time.UnixMilli(), x.state.Revision
+	x.out.HasRestore = x.out.HasRestore || marker.Kind == EntryRestore
 	if err := x.out.entries.Add(marker); err != nil {
 		return err
 	}

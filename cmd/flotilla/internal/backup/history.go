@@ -97,7 +97,7 @@ func (x *past) showHistory(q backup.KeyQuery, h *backup.KeyHistory, format histo
 		}
 		return x.endsEarly(end.reach, "give --since an earlier time")
 	}
-	if err := x.stream(func(out io.Writer) error { return format.printHistory(x.BaseCtx, out, h, end.reach) }); err != nil {
+	if err := x.stream(func(out io.Writer) error { return format.printHistory(x.BaseCtx, out, h, end) }); err != nil {
 		return err
 	}
 

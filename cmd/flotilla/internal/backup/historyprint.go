@@ -43,8 +43,8 @@ type markerJSON struct {
 	MayLackWrites bool `json:"may_lack_writes,omitempty"`
 }
 
-// printHistory prints the entries of h, and then that they end at reach.
-func (f historyFormat) printHistory(ctx context.Context, out io.Writer, h *backup.KeyHistory, reach time.Time) error {
+// printHistory prints the entries of h, and then where they end.
+func (f historyFormat) printHistory(ctx context.Context, out io.Writer, h *backup.KeyHistory, judged historyEnd) error {
 	for e, err := range h.All() {
 		err = errors.Join(err, ctx.Err())
 		if err == nil {
@@ -54,7 +54,7 @@ func (f historyFormat) printHistory(ctx context.Context, out io.Writer, h *backu
 			return err
 		}
 	}
-	end := markerJSON{Type: "end", Time: formatTime(reach), Revision: h.Revision, MayLackWrites: h.MayLackWrites}
+	end := markerJSON{Type: "end", Time: formatTime(judged.reach), Revision: h.Revision, MayLackWrites: h.MayLackWrites}
 	return printLine(out, f.mode, end, func() string {
 		if end.MayLackWrites {
 			return fmt.Sprintf("%s  revision %d: the list ends here; by this time there may have been further writes, at another site or lost in a recovery",
@@ -62,6 +62,9 @@ func (f historyFormat) printHistory(ctx context.Context, out io.Writer, h *backu
 		}
 		if h.Missing != nil {
 			return fmt.Sprintf("%s  revision %d: the list ends here, and may lack changes", end.Time, end.Revision)
+		}
+		if judged.isEarly {
+			return fmt.Sprintf("%s  revision %d: the list ends here, before the period does", end.Time, end.Revision)
 		}
 		return fmt.Sprintf("%s  revision %d: the list is complete up to this time", end.Time, end.Revision)
 	})
@@ -142,6 +145,9 @@ func historyNotes(q backup.KeyQuery, h *backup.KeyHistory) (notes []string) {
 		note = fmt.Sprintf("the key %q existed in the listed period, but no change of it is listed", q.Keys.Key)
 	default:
 		note = fmt.Sprintf("the key %q did not exist in the listed period", q.Keys.Key)
+	}
+	if !h.Existed && (h.HasRestore || h.Missing != nil) {
+		note += ", unless it came and went in a stretch that the backup lacks"
 	}
 	if h.Longer != nil {
 		note += fmt.Sprintf("; other keys begin with it, such as %q, and --prefix selects them", h.Longer)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/server/backup"
@@ -51,8 +52,13 @@ func (x *past) endOf(h *backup.KeyHistory, until time.Time, shipped shipping) (e
 	default:
 		// The keyspace has lost its name, so its history has ended. Its last writes may still wait
 		// for their upload, but then the cluster keeps it.
-		kept, isKept := runningKeyspaces(x.Connection, x.name)[h.Group]
-		end.isEarly = isKept && mayHaveMore(kept, h.Revision)
+		if kept, isKept := runningKeyspaces(x.Connection, x.name)[h.Group]; isKept {
+			end.isEarly = mayHaveMore(kept, h.Revision)
+		} else if err == nil {
+			var unsaved []catalog.Group
+			unsaved, err = unsavedDeletions(x.Connection, x.reader, h.Group)
+			end.isEarly = len(unsaved) > 0
+		}
 	}
 	return end, err
 }

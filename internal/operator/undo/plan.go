@@ -66,6 +66,8 @@ type Plan struct {
 	HeldByLeases int
 	// Growth is the most that the writes add to the keyspace's size, in bytes.
 	Growth int64
+	// Largest is the size of the largest key and value that it writes, in bytes.
+	Largest int
 
 	request           Request
 	differences, late *templist.List[Difference]
@@ -119,6 +121,7 @@ func (p *Plan) add(d Difference, hasLaterWrite bool) (err error) {
 		err = p.countSkipped(d)
 	case d.Writes():
 		p.Growth += int64(len(d.Key)+len(d.Then.Value)) + pairFraming + state.RecordOverhead
+		p.Largest = max(p.Largest, len(d.Key)+len(d.Then.Value))
 		d.IsObject = isObject(d)
 		if d.IsObject {
 			err = p.addObject(d)
@@ -132,8 +135,10 @@ func (p *Plan) add(d Difference, hasLaterWrite bool) (err error) {
 }
 
 // countSkipped adds d to HeldByLeases, unless its old value is back or would have expired by now.
+// Neither excuses a key that has lost its lease, because that now stays for ever.
 func (p *Plan) countSkipped(d Difference) error {
-	if d.Then.Lease != 0 {
+	isPermanent := exists(d.Now) && d.Now.Lease == 0
+	if d.Then.Lease != 0 && !isPermanent {
 		running, err := p.request.Leases()
 		if err != nil || !running[d.Then.Lease] || sameValue(d.Then, d.Now) {
 			return err

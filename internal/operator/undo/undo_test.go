@@ -275,6 +275,7 @@ func TestOnlyAnEndedLeaseExcusesASkippedKey(t *testing.T) {
 		running, ended := k.grant(), k.grant()
 		for key, lease := range map[string]int64{
 			"deleted": running, "overwritten": running, "put back": running, "expired": ended, "succeeded": ended, "attached": 0,
+			"detached": running, "made permanent": ended,
 		} {
 			k.put(key, "old", lease)
 		}
@@ -286,9 +287,12 @@ func TestOnlyAnEndedLeaseExcusesASkippedKey(t *testing.T) {
 		k.put("put back", "old", k.grant())
 		k.put("succeeded", "new", running)
 		k.put("attached", "old", running)
+		k.put("detached", "old", 0)
+		k.put("made permanent", "new", 0)
 
 		for key, want := range map[string]int{
 			"deleted": 1, "overwritten": 1, "attached": 1, "put back": 0, "expired": 0, "succeeded": 0,
+			"detached": 1, "made permanent": 1,
 		} {
 			plan := k.plan(backTo(saved, undo.Keys(key)))
 			if plan.Counts[undo.Skip] != 1 || plan.HeldByLeases != want {

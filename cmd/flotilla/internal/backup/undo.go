@@ -151,11 +151,12 @@ func (x *undoer) runningLeases() (map[int64]bool, error) {
 
 // checkPlan fails unless it is safe to write plan now.
 func (x *undoer) checkPlan(plan *undo.Plan) error {
-	if x.doubt != nil && plan.Counts[undo.Recreate] > 0 && !x.missingOnly {
+	if x.doubt != nil && plan.Counts[undo.Recreate] > 0 {
 		return exit.Named(exit.Precondition, "later_writes_unknown",
 			fmt.Errorf("the missing keys may have been written and deleted again since %s, because %v: nothing was changed",
 				x.change, x.doubt),
-			"add --missing-only to recreate them anyway; then repeat the command without it, for the other keys")
+			fmt.Sprintf("to recreate them anyway, name them, and give --to-revision %d --missing-only; "+
+				"then repeat this command for the other keys", x.savedRevision))
 	}
 	if err := x.checkWritable(plan); err != nil || x.otherEncryptionKey {
 		return err
@@ -188,7 +189,7 @@ func (x *undoer) confirmAndApply(plan *undo.Plan) error {
 	})
 	bar.End()
 	if err != nil {
-		return x.explainFailure(err, done, total)
+		return x.explainFailure(err, plan, done, total)
 	}
 	return x.showDone(plan, done)
 }

@@ -15,7 +15,7 @@ import (
 // failedUndo returns what an undo of 120 keys reports if err stops it after 100.
 func failedUndo(ctx context.Context, err error) *exit.Error {
 	x := undoer{past: &past{BaseCtx: ctx}, moment: backup.Moment{Time: time.Now()}, savedRevision: 7}
-	return exit.Classify(exit.OrInterrupted(ctx, x.explainFailure(err, undo.Progress{Keys: 100}, 120)))
+	return exit.Classify(exit.OrInterrupted(ctx, x.explainFailure(err, &undo.Plan{}, undo.Progress{Keys: 100}, 120)))
 }
 
 // A script's command has --yes, so repeating it would overwrite the tenant's write unseen.

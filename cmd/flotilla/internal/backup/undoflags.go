@@ -92,6 +92,8 @@ func readUndoRequest(s *cmdline.Settings) undoRequest {
 			"'flotilla backup history' shows the time and revision of each change")
 	case len(given) > 1:
 		s.Refuse("give only one of --%s", strings.Join(given, " and --"))
+	case s.IsRepeated("change"):
+		s.Refuse("give --change once: a range like 5..9 takes back several revisions")
 	case q.deleteNewer && q.missingOnly:
 		s.Refuse("give --delete-newer or --missing-only, not both")
 	case q.deleteNewer && s.Given("change"):

@@ -71,7 +71,7 @@ func (x *undoer) checkComplete(plan *undo.Plan) error {
 	var reasons, hints []string
 	if n := plan.HeldByLeases; n > 0 && !x.skipLeased {
 		name = "leased"
-		reasons = append(reasons, phrase.Plural(n, "key")+" with a lease that still runs")
+		reasons = append(reasons, phrase.Plural(n, "key")+" with a lease, then or now")
 		hints = append(hints, "only its client can put back a key that is listed as skip, and --skip-leased accepts that")
 	}
 	if n := plan.Counts[undo.Conflict]; n > 0 {
@@ -177,7 +177,7 @@ func (x *undoer) howToRepeat() string {
 
 // explainFailure says how much of the undo is done, and how to go on. The exit code is exit.Unknown
 // unless nothing was written, or a signal has ended the command.
-func (x *undoer) explainFailure(err error, done undo.Progress, total int) error {
+func (x *undoer) explainFailure(err error, plan *undo.Plan, done undo.Progress, total int) error {
 	e := *exit.Classify(err)
 	repeat := x.howToRepeat() + ", which compares the keys again"
 	switch {
@@ -190,7 +190,7 @@ func (x *undoer) explainFailure(err error, done undo.Progress, total int) error 
 	case x.BaseCtx.Err() != nil:
 		// err only reflects the signal. The last transaction may have been applied.
 		return exit.New(exit.Interrupted, fmt.Errorf("interrupted after at least %d of %d keys", done.Keys, total), repeat)
-	case e.Name == "bad_request":
+	case e.Name == "bad_request", e.Name == "overloaded" && plan.Largest > x.limits().Bytes:
 		e.Hint = fmt.Sprintf("set max-txn-ops and max-request-bytes with 'flotilla keyspace set %s' to what the nodes allow, "+
 			"or higher for a large value; then %s", x.name, repeat)
 	case e.Code == exit.Unknown || done.Keys > 0:

@@ -133,10 +133,13 @@ func escapeText(line []byte) string {
 // shorten returns one line with at most limit bytes of a value, which says how much is left out.
 func shorten(value []byte, limit int) string {
 	shown := firstBytes(value, limit)
-	if len(shown) == len(value) {
-		return escape.Bytes(value)
+	switch {
+	case len(shown) < len(value):
+		return escape.Bytes(shown) + describeOmitted(len(value)-len(shown))
+	case len(bytes.TrimSpace(value)) < len(value):
+		return fmt.Sprintf("%q", value) // Otherwise nobody would see the spaces around it.
 	}
-	return escape.Bytes(shown) + describeOmitted(len(value)-len(shown))
+	return escape.Bytes(value)
 }
 
 func describeOmitted(size int) string { return "... (" + phrase.Size(int64(size)) + " more)" }

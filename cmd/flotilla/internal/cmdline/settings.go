@@ -256,6 +256,9 @@ func (s *Settings) Warnings() []string {
 	return warnings
 }
 
+// IsRepeated reports whether the flag name is given with several values, of which the last counts.
+func (s *Settings) IsRepeated(name string) bool { return len(s.Find(name).overridden) > 0 }
+
 // Invalid records that x is wrong. The message begins with where x came from.
 func (s *Settings) Invalid(x Setting, format string, args ...any) {
 	problem := fmt.Sprintf(format, args...)

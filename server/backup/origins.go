@@ -93,6 +93,9 @@ type PastKeyspace struct {
 	ops.Origin
 	// GoneBy is the time of a later catalog that no longer has it, or zero if there is none.
 	GoneBy time.Time
+	// HasUnknownFollowers says that it was last saved below upgrade level 11, where a cluster
+	// records no followers.
+	HasUnknownFollowers bool
 }
 
 // PastKeyspaces returns the last row of each keyspace in the saved catalogs that can be read, also
@@ -124,6 +127,7 @@ func (r *Reader) PastKeyspaces(ctx context.Context) (all []PastKeyspace, _ error
 			}
 			isKnown[id] = true
 			k := PastKeyspace{Origin: ops.OriginOf(g, a.Cluster()), GoneBy: later}
+			k.HasUnknownFollowers = c.Level() < level.Version11
 			k.Deleted = k.Deleted || isDeleted(a.newest.View, g.ID)
 			all = append(all, k)
 		}

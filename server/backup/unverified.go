@@ -356,6 +356,9 @@ func (s *Shipper) hasFewerCommands(e records.Extent, at position) bool {
 // position. Shipping then continues from there, so that the crash leaves no gap in the backup. A
 // keyspace that had no position at all also gets a new base, which is a full copy, because the
 // encryption keys may have changed.
+//
+// Gap: a first base that the bucket stores only after the listing is no piece to resume from. The
+// next audit fills the gap before the second base, but only if the log still has the commands.
 func (s *Shipper) resume(t *target, e records.Extent) {
 	// A keyspace that was deleted or replaced since is still shipped under its former name.
 	if g, _ := s.host.View().FindGroup(e.Group); g.OwnName() == e.Name && s.hasTimedCommandsAfter(e) {

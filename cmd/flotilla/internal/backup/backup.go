@@ -534,7 +534,7 @@ func (t *verifyTally) result() error {
 		return t.failures[0]
 	}
 	advice := "if a keyspace's last span is at fault, run 'flotilla backup configure --anew'; " +
-		"older faults stay until they expire"
+		"older faults, and those of a deleted keyspace, stay until they expire or are purged"
 	// A new base in the same folder would not help, because a restore refuses the whole name.
 	if errors.Is(errors.Join(t.failures...), backup.ErrMixed) {
 		advice = "stop the other cluster or the lost nodes that upload here, and continue in another directory or prefix " +

@@ -102,13 +102,13 @@ func (s *search) commandForCopy(o ops.Origin) textutil.Command {
 // findFollowers adds the other clusters that have copied a purged tenant, or a copy of it.
 func (s *search) findFollowers() error {
 	for _, f := range s.present.Followers {
-		followed, err := s.followedBy(f)
+		advice, err := s.adviseOnFollower(f)
 		if err != nil {
 			return err
 		}
 		switch place := aside.NameFollower(f); {
-		case followed != "":
-			s.found.addUnchecked(aside.DescribeFollower(f, followed)+endOfFollower(f), place)
+		case advice != "":
+			s.found.addUnchecked(advice, place)
 		case s.lacksTenant() && s.hasDeletedTenant(f):
 			s.found.addUnchecked(fmt.Sprintf(
 				"%s has copied a keyspace that is deleted here, "+
@@ -134,20 +134,24 @@ func (s *search) findFollowers() error {
 	return nil
 }
 
-// followedBy returns the name under which f has got data of a purged tenant, or "".
-func (s *search) followedBy(f catalog.Follower) (name string, _ error) {
+// adviseOnFollower returns the sentence about f if that may have data of a purged tenant, or "".
+func (s *search) adviseOnFollower(f catalog.Follower) (advice string, _ error) {
 	if f.HasAny || slices.ContainsFunc(f.Tenants, s.isPurgedTenant) {
-		return s.name, nil
-	}
-	// A copy that still exists fails the purge by itself.
-	if !s.hasDeletedTenant(f) {
-		return "", nil
+		return aside.DescribeFollower(f, s.name) + endOfFollower(f), nil
 	}
 	past, err := s.past()
-	for _, k := range past {
-		if s.isCopy(k) && f.MayHave(k.Lineage) {
-			return k.OwnName, nil
+	// Only a tenant's last keyspace counts, because a follower goes on across restores.
+	isJudged := map[uint64]bool{}
+	for _, k := range slices.Backward(past) {
+		switch hasData := s.isCopy(k) || s.isPurgedTenant(k.Tenant); {
+		case !hasData || isJudged[k.Lineage]:
+		case f.MayHave(k.Lineage):
+			return aside.DescribeFollower(f, k.OwnName) + endOfFollower(f), nil
+		case k.HasUnknownFollowers:
+			return aside.DescribeFollower(f, k.OwnName) +
+				"; flotilla cannot check that, because the keyspace was deleted before the upgrade was finalized", nil
 		}
+		isJudged[k.Lineage] = true
 	}
 	return "", err
 }
@@ -157,8 +161,8 @@ func endOfFollower(f catalog.Follower) string {
 	if f.Life == 0 || f.HasAny {
 		return "; flotilla cannot check that cluster"
 	}
-	return "; a declared standby that has never had a backup then reports that within seconds, " +
-		"and flotilla cannot check any other"
+	return "; a declared standby whose upgrade is finalized, and that has never had a backup, " +
+		"then reports that within seconds, and flotilla cannot check any other"
 }
 
 // hasDeletedTenant reports whether f has copied a tenant that has no keyspace here any more.

@@ -42,6 +42,8 @@ type KeyChange struct {
 	// WrittenLater says that the backup shows a later write. Reader.FindLaterWrites sets it, and
 	// only for a deletion, because for any other change the live key shows it.
 	WrittenLater bool
+	// EndsLease says that the key's lease has ended with the revisions, which has deleted the key.
+	EndsLease bool
 }
 
 // IsDeletion reports whether the key existed before the revisions, and not after them. It is
@@ -216,6 +218,9 @@ func (c *ChangeSet) list(ctx context.Context) error {
 	for _, keys := range disjoint(q.Keys) {
 		for w, err := range machine.WrittenIn(keys, q.First, q.Last) {
 			change := KeyChange{Key: w.Key, Before: w.Before, After: w.After}
+			if err == nil && change.IsDeletion() && w.Before.Lease != 0 {
+				change.EndsLease, err = c.state.lacksLease(w.Before.Lease)
+			}
 			if err := cmp.Or(err, ctx.Err(), c.changes.Add(change)); err != nil {
 				return err
 			}
@@ -226,6 +231,11 @@ func (c *ChangeSet) list(ctx context.Context) error {
 		}
 	}
 	return c.changes.Flush()
+}
+
+func (s *State) lacksLease(id int64) (bool, error) {
+	next, err := s.machine.LeasesFrom(id, 1)
+	return len(next) == 0 || next[0].ID != id, err
 }
 
 // disjoint returns ranges that are in order and do not overlap, and that have the keys of the given

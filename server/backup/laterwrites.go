@@ -76,7 +76,9 @@ func (a *account) findLaterWrites(ctx context.Context, set *ChangeSet) error {
 		case first+i == len(legs)-1:
 			return a.unreadableSince(complete.UnixMilli())
 		}
-		if err := a.checkReachesDeletion(ctx, l.history.id(), set.state.machine.Summary()); err != nil {
+		if err := a.checkReachesDeletion(ctx, l.history.id(), set.state.machine.Summary()); errors.Is(err, ErrNoMoment) {
+			return fmt.Errorf("%w: the last uploads of the replaced %s are missing", ErrNoMoment, q.Name)
+		} else if err != nil {
 			return err
 		}
 		absence, err := a.absenceAtEnd(ctx, l.base.Group)

@@ -152,5 +152,6 @@ func (c *comparison) add(past backup.KeyChange, now mvccwire.KeyValue) error {
 
 	// The revision alone would not do: another timeline may have used it for another write.
 	isAsLeft := now.ModRevision == past.After.ModRevision && sameValue(now, past.After) && !past.WrittenLater
-	return c.plan.add(Difference{Key: past.Key, Then: past.Before, Now: now}, isChange && !isAsLeft)
+	d := Difference{Key: past.Key, Then: past.Before, Now: now, EndsLease: past.EndsLease}
+	return c.plan.add(d, isChange && !isAsLeft)
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -21,13 +22,19 @@ const newestKeys = 100
 // It is empty for a value that kube-apiserver has not encrypted.
 type encryption string
 
-func encryptionOf(value []byte) encryption {
-	if !bytes.HasPrefix(value, []byte(encryptedPrefix)) {
-		return ""
+// encryptionPattern matches "k8s:enc:", the provider, its version and the key's name. Nothing marks
+// the end of a name that has colons itself, as those of k3s do. So the pattern goes on while the
+// fields look like text, which once in several hundred values takes a bit of the ciphertext along.
+var encryptionPattern = regexp.MustCompile(`^` + encryptedPrefix + `(?:[^:]*:){0,3}(?:[\w.+-]{1,64}:)*`)
+
+func encryptionOf(value []byte) encryption { return encryption(encryptionPattern.Find(value)) }
+
+// isLike reports whether e and other may name the same key. Either may end in a bit of ciphertext.
+func (e encryption) isLike(other encryption) bool {
+	if e == "" || other == "" {
+		return e == other
 	}
-	// The fields are k8s, enc, the provider, its version, the key's name, and the ciphertext.
-	fields := bytes.SplitAfterN(value, []byte(":"), 6)
-	return encryption(value[:len(value)-len(fields[len(fields)-1])])
+	return strings.HasPrefix(string(e), string(other)) || strings.HasPrefix(string(other), string(e))
 }
 
 func (e encryption) String() string {
@@ -84,14 +91,14 @@ func (p *Plan) CheckEncryption(ctx context.Context, live Keyspace) error {
 		switch then := encryptionOf(d.Then.Value); {
 		case seen.key == nil:
 			unproven[then] = d.Key
-		case d.Action != Delete && seen.encryption != then:
+		case d.Action != Delete && !seen.encryption.isLike(then):
 			return &EncryptionError{Key: d.Key, LiveKey: seen.key, then: then, live: seen.encryption}
 		default:
 			inUse[seen.encryption] = true
 		}
 	}
 	for _, then := range slices.Sorted(maps.Keys(unproven)) {
-		if !inUse[then] {
+		if !slices.ContainsFunc(slices.Collect(maps.Keys(inUse)), then.isLike) {
 			return &EncryptionError{Key: unproven[then], then: then}
 		}
 	}

@@ -18,6 +18,9 @@ func TestNoValueReturnsUnderAnotherEncryptionKey(t *testing.T) {
 	}{
 		{"rewritten under a new key", "secrets/a/x=key1", "secrets/a/x=key2", true},
 		{"rewritten under the same key", "secrets/a/x=key1", "secrets/a/x=key1", false},
+		{"rewritten under a name with colons", "secrets/a/x=key-T16:05:00Z", "secrets/a/x=key-T16:40:00Z", true},
+		{"rewritten under the same such name", "secrets/a/x=key-T16:05:00Z", "secrets/a/x=key-T16:05:00Z", false},
+		{"a ciphertext that begins like a name", "secrets/a/x=key1:a", "secrets/a/x=key1", false},
 		{"rewritten in plain", "secrets/a/x=key1", "secrets/a/x=plain", true},
 		{"rewritten encrypted", "secrets/a/x=plain", "secrets/a/x=key1", true},
 		{"deleted", "secrets/a/x=key1 secrets/b/y=key1", "secrets/a/x=- configmaps/a/y=plain", false},
@@ -48,7 +51,7 @@ func TestNoValueReturnsUnderAnotherEncryptionKey(t *testing.T) {
 					case "plain":
 						k.put(key, "k8s\x00", 0)
 					default:
-						k.put(key, fmt.Sprintf("k8s:enc:aescbc:v1:%s:%d:ciphertext", how, len(selected)), 0)
+						k.put(key, fmt.Sprintf("k8s:enc:aescbc:v1:%s:\xff%d:ciphertext", how, len(selected)), 0)
 					}
 				}
 			}

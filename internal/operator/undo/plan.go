@@ -38,6 +38,8 @@ type Difference struct {
 	Then, Now mvccwire.KeyValue
 	// IsObject says that the key is an object of Kubernetes. It is set only if the key is written.
 	IsObject bool
+	// EndsLease is that of the change which is taken back.
+	EndsLease bool
 }
 
 // Writes reports whether the undo changes the key.
@@ -135,10 +137,11 @@ func (p *Plan) add(d Difference, hasLaterWrite bool) (err error) {
 }
 
 // countSkipped adds d to HeldByLeases, unless its old value is back or would have expired by now.
-// Neither excuses a key that has lost its lease, because that now stays for ever.
+// Neither excuses a key that has lost its lease, because that now stays for ever. Nor does the end
+// of a lease, if that is the very change to take back.
 func (p *Plan) countSkipped(d Difference) error {
 	isPermanent := exists(d.Now) && d.Now.Lease == 0
-	if d.Then.Lease != 0 && !isPermanent {
+	if d.Then.Lease != 0 && !isPermanent && !d.EndsLease {
 		running, err := p.request.Leases()
 		if err != nil || !running[d.Then.Lease] || sameValue(d.Then, d.Now) {
 			return err

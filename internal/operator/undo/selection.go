@@ -27,6 +27,9 @@ func Prefixes(prefixes ...string) Selection {
 // All selects every key.
 func All() Selection { return Prefixes("") }
 
+// IsExact reports whether s selects single keys, and no prefixes.
+func (s Selection) IsExact() bool { return !s.isPrefixes }
+
 // Ranges returns the selected keys as ranges that are sorted and do not overlap.
 func (s Selection) Ranges() (ranges []mvccwire.KeyRange) {
 	for _, name := range s.names {

@@ -123,8 +123,14 @@ func (x *undoer) nothingToWrite(plan *undo.Plan) string {
 	if plan.Counts[undo.Keep] > 0 {
 		which = "no other selected key"
 	}
-	return fmt.Sprintf("nothing to undo: %s differs from revision %d; --change %[2]d takes back that revision itself",
-		which, x.savedRevision)
+	message := fmt.Sprintf("nothing to undo: %s differs from revision %d", which, x.savedRevision)
+	if x.keys.IsExact() {
+		message += "; without --prefix, no longer key is selected"
+	}
+	if x.moment.Time.IsZero() {
+		message += "; to take back that revision itself, give --change in place of --to-revision"
+	}
+	return message
 }
 
 // describeWrites says what plan writes, and which state results.

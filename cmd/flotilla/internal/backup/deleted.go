@@ -26,9 +26,9 @@ import (
 var errDeletionNotSaved = fmt.Errorf("%w: it ends before the keyspace's deletion, and may lack its last writes",
 	backup.ErrNoMoment)
 
-// unsavedDeletions returns the saved rows of those groups that the cluster has deleted, while the
-// newest catalog in its own backup has them under their names. A forced deletion does not wait for
-// the next catalog, so unsavedDeletions does, for a limited time.
+// unsavedDeletions takes groups that do not run, and returns the saved rows of those that the
+// cluster has deleted, while the newest catalog in its own backup has them under their names. A
+// forced deletion does not wait for the next catalog, so this does, for a limited time.
 func unsavedDeletions(c connect.Connection, r *backup.Reader, groups ...wire.GroupID) ([]catalog.Group, error) {
 	for began := time.Now(); ; {
 		unsaved, err := deletedButSavedAsLive(c, r, groups)
@@ -65,7 +65,9 @@ func deletedButSavedAsLive(c connect.Connection, r *backup.Reader, groups []wire
 	}
 	var deleted []catalog.Group
 	for _, k := range described.Keyspaces {
-		if id, found := saved.Keyspace(k.Name); found && k.Deleted {
+		// The name may have been given to another keyspace since.
+		id, found := saved.Keyspace(k.Name)
+		if found && (k.Deleted || (k.Group != 0 && k.Group != id)) {
 			g, _ := saved.FindGroup(id)
 			deleted = append(deleted, g)
 		}
@@ -74,7 +76,7 @@ func deletedButSavedAsLive(c connect.Connection, r *backup.Reader, groups []wire
 }
 
 // checkAgainstDeletion fails if state, which is the last that the cluster's own backup has of a
-// keyspace without its name, may lack writes from before that keyspace's deletion.
+// keyspace, may lack writes from before that keyspace's deletion.
 func (x *restorer) checkAgainstDeletion(r *backup.Reader, state *backup.State) error {
 	hint := fmt.Sprintf("nothing was changed; restore what the backup has with --revision %d", state.Revision)
 	// The nodes still have a keyspace whose deletion waits for the backup.

@@ -119,6 +119,9 @@ type restorer struct {
 	// given.
 	group wire.GroupID
 	named backup.Source
+	// readsOwn says that the backup is the cluster's own, and that the cluster has not lost the
+	// keyspace.
+	readsOwn bool
 }
 
 func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
@@ -188,7 +191,8 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 		defer r.Close()
 		// The running cluster ships this keyspace to the backup that is being read if that backup
 		// is its own, and it still has the keyspace.
-		clusterShips := x.group == 0 && !x.isLostKeyspace(r) && (inEarlierLife || isOwnBackup(c, r, source))
+		x.readsOwn = !x.isLostKeyspace(r) && isOwnBackup(c, r, source)
+		clusterShips := x.group == 0 && (x.readsOwn || (inEarlierLife && !x.isLostKeyspace(r)))
 		return classifyBackupError(x.fromBackup(r, moment, clusterShips))
 	})
 }
@@ -285,7 +289,7 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, clust
 		return err
 	}
 	wantsEnd := state.Latest && moment.Revision == 0 && (moment.Time.IsZero() || moment.Time.After(state.Complete))
-	if clusterShips && live.Group == 0 && wantsEnd {
+	if x.readsOwn && state.Group != live.Group && wantsEnd {
 		if err := x.checkAgainstDeletion(reader, state); err != nil {
 			return err
 		}

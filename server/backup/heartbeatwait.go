@@ -91,6 +91,10 @@ func (s *Shipper) claimFolder(ctx context.Context, t *target) error {
 // tryBeat stores the beat that follows read, and waits for the result. It tries a second time,
 // which leaves a key that is full.
 func (s *Shipper) tryBeat(ctx context.Context, t *target, read storedBeat) (beat storedBeat, err error) {
+	// A running node follows the heartbeat without a listing, but needs one at its next start.
+	if _, err := t.heartbeatKeys().list(ctx, read.generation); err != nil {
+		return storedBeat{}, err
+	}
 	for range 2 {
 		beat = s.announceBeat(ctx, t, read)
 		err = s.storeBeat(ctx, t, beat)

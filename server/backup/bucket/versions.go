@@ -24,7 +24,7 @@ var _ storage.Versioner = (*s3)(nil)
 func IsOutage(err error) bool {
 	if r, ok := errors.AsType[minio.ErrorResponse](err); ok {
 		isServerError := r.StatusCode >= http.StatusInternalServerError && r.StatusCode != http.StatusNotImplemented
-		return isServerError || r.StatusCode == http.StatusTooManyRequests
+		return isServerError || r.StatusCode == http.StatusTooManyRequests || r.Code == "RequestTimeout"
 	}
 	_, isNetworkError := errors.AsType[net.Error](err)
 	return isNetworkError || errors.Is(err, storage.ErrThrottled) || errors.Is(err, io.ErrUnexpectedEOF)

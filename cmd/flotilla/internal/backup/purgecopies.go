@@ -109,10 +109,8 @@ func (s *search) findFollowers() error {
 		switch place := aside.NameFollower(f); {
 		case advice != "":
 			s.found.addUnchecked(advice, place)
-		case s.lacksTenant() && s.hasDeletedTenant(f):
-			s.found.addUnchecked(fmt.Sprintf(
-				"%s has copied a keyspace that is deleted here, "+
-					"and no catalog that can be read says whether that is %s: %s",
+		case s.lacksTenant():
+			s.found.addUnchecked(fmt.Sprintf("no catalog that can be read says whether %s has copied %s: %s",
 				place, s.name, needsCatalog), place)
 		}
 	}
@@ -163,13 +161,4 @@ func endOfFollower(f catalog.Follower) string {
 	}
 	return "; a declared standby whose upgrade is finalized, and that has never had a backup, " +
 		"then reports that within seconds, and flotilla cannot check any other"
-}
-
-// hasDeletedTenant reports whether f has copied a tenant that has no keyspace here any more.
-func (s *search) hasDeletedTenant(f catalog.Follower) bool {
-	exists := map[uint64]bool{}
-	for _, o := range s.present.Keyspaces {
-		exists[o.Lineage] = exists[o.Lineage] || (!o.Deleted && o.Name == o.OwnName)
-	}
-	return slices.ContainsFunc(f.Tenants, func(lineage uint64) bool { return !exists[lineage] })
 }

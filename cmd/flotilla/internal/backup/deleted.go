@@ -9,7 +9,6 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/cmd/flotilla/internal/connect"
-	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/stage"
 	"flotilla/internal/util/syncutil"
@@ -73,27 +72,6 @@ func deletedButSavedAsLive(c connect.Connection, r *backup.Reader, groups []wire
 		}
 	}
 	return deleted, nil
-}
-
-// checkAgainstDeletion fails if state, which is the last that the cluster's own backup has of a
-// keyspace, may lack writes from before that keyspace's deletion.
-func (x *restorer) checkAgainstDeletion(r *backup.Reader, state *backup.State) error {
-	hint := fmt.Sprintf("nothing was changed; restore what the backup has with --revision %d", state.Revision)
-	// The nodes still have a keyspace whose deletion waits for the backup.
-	if k, isKept := runningKeyspaces(x.Connection, x.name)[state.Group]; isKept {
-		if !isDeletionOf(k, x.name) || k.Revision <= state.Revision {
-			return nil
-		}
-		err := fmt.Errorf("%w: it ends at revision %d, and the deletion of %s waits for revision %d",
-			backup.ErrNoMoment, state.Revision, x.name, k.Revision)
-		return exit.New(exit.Precondition, err, hint+", or first let it catch up; the nodes keep the data as "+k.Name)
-	}
-
-	unsaved, err := unsavedDeletions(x.Connection, r, state.Group)
-	if err != nil || len(unsaved) == 0 {
-		return err
-	}
-	return exit.New(exit.Corrupt, errDeletionNotSaved, hint)
 }
 
 // checkDeletions reports a fault for each verified keyspace whose deletion the cluster's own backup

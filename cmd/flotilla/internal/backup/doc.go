@@ -12,7 +12,7 @@
 //	running.go          asks the cluster about the keyspaces that the backup is compared with
 //	verifyahead.go      fails a verified backup that is ahead of a running keyspace
 //	verifylag.go        says how far a verified backup is behind the running keyspaces
-//	deleted.go          fails a restore or a verification if the backup ends before a deletion
+//	deleted.go          finds the deletions that the backup has lost
 //	listing.go          shows the progress of a long listing
 //	purge.go            removes a deleted keyspace from the backup
 //	purgechoice.go      which keyspaces of a name a purge takes, and what it advises for the rest
@@ -22,6 +22,7 @@
 //	purgeversions.go    finds the noncurrent versions in the bucket
 //	purgeguard.go       refuses a forced purge while the cluster has the keyspace
 //	restore.go          keyspace restore; see flotilla/internal/operator/keyspacerestore
+//	restoreend.go       refuses a last state that lacks writes of a replaced or deleted keyspace
 //	restoreconfirm.go   says what a restore changes, and asks for confirmation
 //	restoreusers.go     reads a deleted keyspace's last Auth, and advises on the users of a restore
 //	past.go             which tenant's past is read, and how far the backup reaches

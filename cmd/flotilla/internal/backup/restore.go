@@ -269,11 +269,9 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, clust
 		}
 	}
 
-	ctx, endListing := ShowListing(x.BaseCtx, x.sh)
-	state, err := reader.RestoreNamesake(ctx, x.name, x.group, moment)
-	endListing()
+	state, err := x.readWholeState(reader, moment, live.Group)
 	if err != nil {
-		return suggestOtherLives(x.BaseCtx, reader, x.name, classifyInexactTime(err, "--revision"))
+		return err
 	}
 	defer state.Close()
 	// The user wants the latest state, and that is of a keyspace that was never written to.
@@ -287,12 +285,6 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, clust
 
 	if err := x.checkAgainstLive(state, live, moment, shippedUpTo); err != nil {
 		return err
-	}
-	wantsEnd := state.Latest && moment.Revision == 0 && (moment.Time.IsZero() || moment.Time.After(state.Complete))
-	if x.readsOwn && state.Group != live.Group && wantsEnd {
-		if err := x.checkAgainstDeletion(reader, state); err != nil {
-			return err
-		}
 	}
 	earlierOnPurpose := clusterShips && moment != (backup.Moment{})
 	isNewest := state.Group == x.newestCopy.Group && state.Revision >= x.newestCopy.Revision

@@ -42,7 +42,8 @@ type KeyChange struct {
 	// WrittenLater says that the backup shows a later write. Reader.FindLaterWrites sets it, and
 	// only for a deletion, because for any other change the live key shows it.
 	WrittenLater bool
-	// EndsLease says that the key's lease has ended with the revisions, which has deleted the key.
+	// EndsLease says that the query is for one revision, and that this has ended the key's lease.
+	// In a range of revisions, unrelated leases expire all the time.
 	EndsLease bool
 }
 
@@ -218,7 +219,7 @@ func (c *ChangeSet) list(ctx context.Context) error {
 	for _, keys := range disjoint(q.Keys) {
 		for w, err := range machine.WrittenIn(keys, q.First, q.Last) {
 			change := KeyChange{Key: w.Key, Before: w.Before, After: w.After}
-			if err == nil && change.IsDeletion() && w.Before.Lease != 0 {
+			if err == nil && q.First == q.Last && change.IsDeletion() && w.Before.Lease != 0 {
 				change.EndsLease, err = c.state.lacksLease(w.Before.Lease)
 			}
 			if err := cmp.Or(err, ctx.Err(), c.changes.Add(change)); err != nil {

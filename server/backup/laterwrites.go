@@ -93,8 +93,8 @@ func (a *account) findLaterWrites(ctx context.Context, set *ChangeSet) error {
 }
 
 // enterRestored moves set.state to the first base of l, a keyspace that a restore has made. The
-// writes between the restore and that base are only in the base's history. The restore has compacted
-// at a revision that wrote nothing, so a compaction at any other has removed some of them.
+// writes between the restore and that base are only in the base's history. The restore has
+// compacted at a revision that wrote nothing, so a compaction at any other has removed some.
 func (r *Reader) enterRestored(ctx context.Context, set *ChangeSet, l leg) (err error) {
 	if err := set.closeState(); err != nil {
 		return err

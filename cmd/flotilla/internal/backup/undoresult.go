@@ -125,7 +125,7 @@ func (x *undoer) nothingToWrite(plan *undo.Plan) string {
 	}
 	message := fmt.Sprintf("nothing to undo: %s differs from revision %d", which, x.savedRevision)
 	if x.keys.IsExact() {
-		message += "; without --prefix, no longer key is selected"
+		message += "; keys that only begin with KEY need --prefix"
 	}
 	if x.moment.Time.IsZero() {
 		message += "; to take back that revision itself, give --change in place of --to-revision"

@@ -297,7 +297,7 @@ func TestRefusedSettingsLeaveABareMountPointBare(t *testing.T) {
 		})
 
 		for _, to := range []string{c.source.URL, filepath.Join(c.source.URL, "new", "place")} {
-			err := c.nodes[1].Configure(t.Context(), catalog.Backup{To: to})
+			err := c.nodes[1].Configure(t.Context(), catalog.Backup{To: to, Series: 1})
 			if want := fmt.Sprintf("node 2 cannot use %s: %[1]s is another", to); !strings.HasSuffix(fmt.Sprint(err), want) {
 				t.Errorf("got %v, want %q", err, want)
 			}

@@ -41,6 +41,7 @@ const (
 	administer                         // change what only they may
 	fence                              // raise and lift alarms, and renew any lease
 	readSite                           // read the description of the whole cluster
+	reportSite                         // report the copies that a standby has deleted
 
 	nothing    permissions = 0
 	limited                = mayReach | mayLogIn | change
@@ -91,6 +92,7 @@ var methodRequests = map[string]struct {
 	"Cluster/MemberUpdate":   {inspect, `{}`},
 	"Cluster/MemberPromote":  {inspect, `{}`},
 	"Site/Describe":          {readSite, `{}`},
+	"Site/SettleOrphans":     {reportSite, `{}`},
 	"Health/Check":           {nothing, `{}`},
 	"Health/List":            {nothing, `{}`},
 	"Health/Watch":           {nothing, `{}`},
@@ -116,7 +118,7 @@ var methodRequests = map[string]struct {
 
 var (
 	inBase64 = regexp.MustCompile(`<[^>]*>`)
-	refusal  = regexp.MustCompile(`permission denied|user name is empty|invalid auth token|does not trust|different keyspaces|may not use a keyspace|a standby needs a certificate`)
+	refusal  = regexp.MustCompile(`permission denied|user name is empty|invalid auth token|does not trust|different keyspaces|may not use a keyspace|a standby needs a certificate|only a standby reports`)
 )
 
 // testCaller is one kind of caller that selects one keyspace by its host name.
@@ -220,8 +222,8 @@ func everyCaller(
 	unsafe := anotherPort(t, c, n, etcd.Config{UnsafePlain: true})
 	root, app, other := tokens["root@on"], tokens["app@on"], tokens["root@other"]
 	all := []testCaller{
-		{"administrator", admin, "on", "", everything | readSite},
-		{"administrator as app", admin, "on", app, limited | readSite},
+		{"administrator", admin, "on", "", everything | readSite | reportSite},
+		{"administrator as app", admin, "on", app, limited | readSite | reportSite},
 		{"tenant", tenant, "on", "", everything},
 		{"tenant as app", tenant, "on", app, limited},
 		{"tenant with another's token", tenant, "other", other, nothing},
@@ -229,7 +231,7 @@ func everyCaller(
 		{"reader as root", reader, "on", root, readOnly},
 		{"reader as app", reader, "on", app, mayReach | mayLogIn},
 		{"reader of all", ours(pki.Rights{Scope: pki.ScopeCluster, ReadOnly: true}), "off", "", readOnly | readSite},
-		{"standby", ours(pki.StandbyRights()), "on", "", readOnly | fence | readSite},
+		{"standby", ours(pki.StandbyRights()), "on", "", readOnly | fence | readSite | reportSite},
 		{"metrics as root", ours(pki.Rights{Scope: pki.ScopeMetrics}), "on", root, nothing},
 		{"certificate of root", foreign("root"), "on", "", everything},
 		{"certificate of app", foreign("app"), "on", "", limited},
@@ -272,7 +274,7 @@ func everyCaller(
 		// that port trusts every local process with the cluster, and users guard only their
 		// keyspace
 		if all[i].endpoint == loopback {
-			all[i].allowed |= readSite
+			all[i].allowed |= readSite | reportSite
 		}
 	}
 	return all

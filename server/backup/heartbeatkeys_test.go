@@ -98,8 +98,10 @@ func TestHeartbeatLeavesAFullKeyFromLevel11On(t *testing.T) {
 	b := newBeater(t)
 	b.beat(level.Version10)
 	b.versions[b.key(0)] = 1000
-	if b.beat(level.Version10) || b.beat(level.Version10) {
-		t.Error("a beat has left the key that older programs read")
+	for range 2 {
+		if b.beat(level.Version10) {
+			t.Error("a beat has left the key that older programs read")
+		}
 	}
 	if !b.beat(level.Version11) || !b.sent.IsMirrored {
 		t.Errorf("after the upgrade, the beat is %+v", b.sent)

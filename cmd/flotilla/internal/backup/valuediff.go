@@ -41,13 +41,13 @@ func describeVersions(a, b version) string {
 	if a.exists() && b.exists() && !isShort && !bytes.Equal(a.Value, b.Value) {
 		return describeParts(a, b)
 	}
-	text := ""
+	var text strings.Builder
 	for _, v := range []version{a, b} {
 		if v.exists() {
-			text += fmt.Sprintf("\n    %s: %s", v.label(), shorten(v.Value, shortValueBytes))
+			fmt.Fprintf(&text, "\n    %s: %s", v.label(), shorten(v.Value, shortValueBytes))
 		}
 	}
-	return text
+	return text.String()
 }
 
 func describeParts(a, b version) string {

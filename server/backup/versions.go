@@ -18,8 +18,8 @@ import (
 )
 
 // A versioned bucket keeps what a purge or a sorting deletes, as noncurrent versions. This file
-// finds those with a keyspace's data. It deletes none: versions protect the backup from whoever has
-// its access key, so that key should not be allowed to.
+// finds those with a keyspace's data. It deletes none. Versioning protects the backup against a
+// stolen access key only if that key has no right to delete versions.
 
 const (
 	// maxOldPacks bounds the noncurrent packs whose indexes one search reads. Three busy nodes

@@ -43,8 +43,8 @@ func canVouch(v *catalog.View) bool {
 	return v.Level() >= level.Version11 && v.Backup().IsZero() && len(v.FormerBackups()) == 0
 }
 
-// erasedAmong returns those of the lineages of which the cluster v has no data, and has passed none
-// on to any cluster but the source, whose life is given.
+// erasedAmong returns the lineages that have no data left in the cluster v, nor in any follower of
+// v other than its source. source is that cluster's life.
 func erasedAmong(v *catalog.View, lineages []uint64, source uint64) []uint64 {
 	if !canVouch(v) {
 		return nil

@@ -26,7 +26,7 @@ type search struct {
 	plan   purgePlan
 	// past returns the keyspaces of all saved catalogs. That is costly, and few purges need it.
 	past func() ([]backup.PastKeyspace, error)
-	// present has the keyspaces of which the cluster or the backup has data now.
+	// present lists the keyspaces that still have data in the cluster or in the backup.
 	present ops.Origins
 	found   remnants
 }
@@ -135,7 +135,8 @@ func withLive(saved, live ops.Origins) ops.Origins {
 	return live
 }
 
-// addPurgedEarlier adds the chosen groups to s.plan.purged of which the backup has no data left.
+// addPurgedEarlier finds the chosen groups whose data has already been purged or has expired, and
+// adds them to s.plan.purged.
 func (s *search) addPurgedEarlier() error {
 	past, err := s.past()
 	if err != nil {

@@ -65,7 +65,7 @@ func (s *search) versionQuery() (backup.VersionQuery, error) {
 		return backup.VersionQuery{}, err
 	}
 	past, err := s.past()
-	// isSelected has an entry for each group of which anything is known.
+	// isSelected is false for a known group that is not wanted, and lacks an unknown group.
 	isSelected, goneBy := map[wire.GroupID]bool{}, map[wire.GroupID]time.Time{}
 	for _, o := range s.present.Keyspaces {
 		isSelected[o.Group] = false

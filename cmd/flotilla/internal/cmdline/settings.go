@@ -256,7 +256,7 @@ func (s *Settings) Warnings() []string {
 	return warnings
 }
 
-// IsRepeated reports whether the flag name is given with several values, of which the last counts.
+// IsRepeated reports whether a later value of the flag name has overridden an earlier one.
 func (s *Settings) IsRepeated(name string) bool { return len(s.Find(name).overridden) > 0 }
 
 // Invalid records that x is wrong. The message begins with where x came from.

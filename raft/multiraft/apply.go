@@ -123,7 +123,9 @@ func (w *worker) splitForSnapshot(job *applyJob, rest []wire.Entry) {
 
 // submit hands a job's entries to the machine.
 func (w *worker) submit(job *applyJob) {
-	job.g.commit.Store(uint64(job.entries[len(job.entries)-1].Index))
+	last := uint64(job.entries[len(job.entries)-1].Index)
+	job.g.logCommit.Store(last)
+	job.g.commit.Store(last)
 	w.e.appliers.submit(*job)
 }
 

@@ -49,6 +49,7 @@
 //	pack.go             many commands in one log entry
 //	read.go             Query; read index rounds; asking the leader when this replica cannot apply
 //	query.go            calling the machine to answer a read
+//	exactquery.go       a query that says which entry its answer reflects last
 //	queryslots.go       the bounds on concurrent queries
 //	watcher.go          waiting for an applied index
 //	forwardwire.go      the encoding of requests between nodes, and of their replies

@@ -35,8 +35,11 @@ const (
 	// neverAppliedReply.
 	opLocate  operation = 7
 	opOutcome operation = 8
+	// opQueryExact is opQuery, except that the reply has the index and the term of the last entry
+	// that the answer reflects (exactquery.go). A node before 0.11 refuses it.
+	opQueryExact operation = 9
 
-	maxForwardOp = opOutcome
+	maxForwardOp = opQueryExact
 
 	// These are never forwarded, so their numbers may change.
 	opBarrier = maxForwardOp + 1
@@ -48,7 +51,7 @@ const (
 	opAwaitLeader = maxForwardOp + 4
 )
 
-func (op operation) isQuery() bool { return op == opQuery || op == opQueryStale }
+func (op operation) isQuery() bool { return op == opQuery || op == opQueryStale || op == opQueryExact }
 
 // forwardRequest is a request on its way to another node. It is encoded in the shortest of these
 // forms that holds its fields.

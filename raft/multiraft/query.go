@@ -19,7 +19,8 @@ import (
 //
 //   - For an ordinary machine, the applier itself calls Query, between two calls of Apply (serve).
 //   - For a ConcurrentQuerier, the applier only tells the caller that the index is applied. The
-//     caller then has the query run in another goroutine (queryConcurrently).
+//     caller then has the query run in another goroutine (queryConcurrently). The exception is an
+//     exact read, which the applier runs for every machine (exactquery.go).
 //
 // g.fault is the error that has put the replica out of service, or nil. Once it is set, all reads
 // fail with it.
@@ -80,16 +81,26 @@ func (b *readBatch) answerRemaining() error {
 			r.release()
 		default:
 			b.inQuery = true
-			value, err := g.machine.Query(r.request)
+			result, err := g.queryInApplier(r)
 			if err != nil {
 				return err
 			}
 			b.inQuery = false
 			b.a.call.age.Store(0) // report progress, so that the loop does not look stuck
-			r.finish(bytes.Clone(value), nil)
+			r.release()
+			r.respond(outcome{result: result})
 		}
 	}
 	return nil
+}
+
+// queryInApplier has the machine answer r between two calls of Apply. The caller owns the result.
+func (g *group) queryInApplier(r *read) (Result, error) {
+	if r.exact != nil {
+		return g.queryExactly(r)
+	}
+	value, err := g.machine.Query(r.request)
+	return Result{Value: bytes.Clone(value)}, err
 }
 
 // failCurrent gives err to the read at which answerRemaining has stopped, unless err is nil.

@@ -19,6 +19,9 @@ func (e *Engine) HandleForward(origin context.Context, from wire.NodeID, request
 	}
 	ctx, cancel := context.WithTimeout(origin, forwardTimeout)
 	defer cancel()
+	if r.exact != nil {
+		r.exact.ctx = ctx
+	}
 
 	gate, err := r.awaitPlace(ctx)
 	if err != nil {
@@ -91,6 +94,9 @@ func (e *Engine) decodeForwarded(from wire.NodeID, encoded []byte) (request, err
 		// After a refusal it could only send the command again.
 		waitsForRoom: req.op == opPropose && g.view.Load().leader == e.cfg.Self,
 	}
+	if req.op == opQueryExact {
+		r.op, r.exact = opQuery, &exactRead{ctx: e.ctx}
+	}
 	err = r.readData(req.data)
 	return r, err
 }
@@ -134,10 +140,10 @@ func (r *request) reply(res Result, err error) ([]byte, error) {
 		}
 		return nil, r.g.toWireError(err)
 	}
-	switch r.op {
-	case opQuery:
+	switch {
+	case r.op == opQuery && r.exact == nil:
 		res.Index, res.Term = wire.Index(r.g.applied.Load()), r.g.view.Load().term
-	case opQueryStale:
+	case r.op == opQueryStale:
 		// r.applied was read before the query, so the answer is at least that new.
 		res.Index, res.Term = r.applied, r.g.view.Load().term
 	}

@@ -23,6 +23,23 @@ func (e *Engine) Watch(id wire.GroupID) (*Watcher, error) {
 // only after the data is visible.
 func (w *Watcher) Applied() wire.Index { return wire.Index(w.g.applied.Load()) }
 
+// CommittedInLog returns the index up to which the stored log is known to hold only committed
+// entries. It is below Applied only at the end of a snapshot's installation: the machine then has
+// the snapshot's state, and the log may still end with entries that a later leader has replaced.
+func (w *Watcher) CommittedInLog() wire.Index {
+	first, _ := w.g.e.cfg.Log.Bounds(w.g.id)
+	return max(wire.Index(w.g.logCommit.Load()), max(first, 1)-1)
+}
+
+// Err returns why the replica is out of service, removed or replaced, or nil while it is in
+// service. Once it is not nil, the stored log may be that of another replica.
+func (w *Watcher) Err() error {
+	if fault := w.g.fault.Load(); fault != nil {
+		return fault
+	}
+	return nil
+}
+
 // Wait blocks until Applied has reached index, and then returns nil. Any error is a *wire.Error.
 // Its code is CodeTimeout or CodeNoLeader if ctx has ended first, and CodeQuarantined or
 // CodeStopped if the replica is out of service or has stopped. A replica that has failed to start

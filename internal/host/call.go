@@ -33,11 +33,12 @@ func (g *Group) Call(ctx context.Context, service string, request []byte) ([]byt
 	return reply, g.confirmUnknown(ctx, err)
 }
 
-// openCalls sets up h.calls, which sends and serves calls. It registers the service that tells how
-// far this node's replica of a group has got.
+// openCalls sets up h.calls, which sends and serves calls. It registers the services that tell how
+// far this node's replica of a group has got, and what its log holds.
 func (h *Host) openCalls(context.Context) error {
 	h.calls = peerrpc.New(h.NodeID(), h.transport.Forward)
 	h.calls.Guard = h.guard
 	positionService.Serve(h.calls, h.servePosition)
+	changesService.Serve(h, h.serveChanges)
 	return nil
 }

@@ -10,7 +10,11 @@ import (
 // Commands reads committed commands from the log of this node's replica.
 func (g *Group) Commands(after, through Index, maxBytes int) (commands []Command, last Index, err error) {
 	s, here := g.host.engine.GroupStatus(g.id)
-	if !here || s.Err != nil {
+	var replica *multiraft.Watcher
+	if here {
+		replica, _ = g.host.engine.Watch(g.id)
+	}
+	if replica == nil || s.Err != nil {
 		return nil, after, &Error{
 			Code:   wire.CodeUnknownGroup,
 			Group:  g.id,
@@ -20,6 +24,9 @@ func (g *Group) Commands(after, through Index, maxBytes int) (commands []Command
 	through = min(through, s.Commit)
 	if through <= after {
 		return nil, after, nil
+	}
+	if through > replica.CommittedInLog() {
+		return nil, after, wire.ErrCompacted // a snapshot is about to take the log's place
 	}
 	return g.readCommands(after, through, maxBytes)
 }
@@ -42,7 +49,6 @@ func (g *Group) LastCommand() Index {
 // ReadLogTail calls visit with batches of all commands that this node's replica has stored beyond
 // the index after.
 func (g *Group) ReadLogTail(after Index, visit func([]Command) error) error {
-	const batchBytes = 1 << 20
 	last, term, err := g.LogEnd()
 	for err == nil && after < last {
 		var batch []Command

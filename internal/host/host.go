@@ -16,6 +16,7 @@ import (
 	"flotilla/internal/host/cluster/peeraddr"
 	"flotilla/internal/host/config"
 	"flotilla/internal/host/datadir"
+	"flotilla/internal/host/feed"
 	"flotilla/internal/host/hooks"
 	"flotilla/internal/host/machines"
 	"flotilla/internal/host/replica/hashcheck"
@@ -129,6 +130,10 @@ type Host struct {
 	// statusWaiters has a channel for each group whose status is awaited (Group.awaitStatus). The
 	// channel is closed and removed at the next change of that status.
 	statusWaiters sync.Map
+	// feedReaders are the open iterators of Group.Changes. feedLimits bounds their calls to each
+	// peer, and maps a NodeID to a *feedLimits.
+	feedReaders feed.Readers
+	feedLimits  sync.Map
 
 	// ctx is cancelled when the node closes, and failCtx when it fails. Close waits for the
 	// goroutines in tasks.

@@ -253,7 +253,7 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 		NoGoexit:        h.cfg.NoGoexit,
 		Stamp:           h.addTimestamp,
 		NoteRestore:     h.machines.Restores().Store,
-		NeededAfter:     h.keyspaces.LogNeededAfter,
+		NeededAfter:     h.logNeededAfter,
 		HoldsElections:  h.isUndecided,
 		AvoidsLeading:   h.avoidsLeading,
 		MayRefer:        func(id GroupID) bool { return h.repairer.MayRefer(id) },
@@ -398,6 +398,7 @@ func (h *Host) stop(ctx context.Context, abruptly bool) error {
 
 		h.disk.wait()
 		h.bursts.Flush()
+		h.feedReaders.Close()
 		h.events.Close()
 		h.views.Close()
 		h.stopErr = err

@@ -28,12 +28,23 @@ func (a *applier) serveReads(g *group) {
 	if n := g.apply.countParkedUpTo(wire.Index(g.applied.Load())); n > 0 {
 		// Tell g's worker how many callers are being answered. The worker may wait a moment for
 		// their next requests, to handle them in one batch.
-		g.w.inbox.callers.Expect(n)
+		g.w.inbox.callers.Expect(countCallers(g.apply.parked[:n]))
 		a.serve(g, n)
 	}
 	if fault := g.fault.Load(); fault != nil {
 		g.apply.failParked(fault)
 	}
+}
+
+// countCallers counts the reads whose callers may soon have a request for the worker. One that only
+// waits for an index follows the log, and writes must not wait for it.
+func countCallers(reads []*read) (n int) {
+	for _, r := range reads {
+		if r.op != opWait {
+			n++
+		}
+	}
+	return n
 }
 
 // serve answers and removes the first n parked reads.

@@ -3,7 +3,9 @@ package host
 import (
 	"testing"
 
+	"flotilla/internal/host/feed"
 	"flotilla/internal/testutil/peerrpctest"
+	"flotilla/raft/wire"
 )
 
 func TestGoldenServices(t *testing.T) {
@@ -16,6 +18,15 @@ func TestGoldenServices(t *testing.T) {
 		"cd012c",
 		reply,
 		"9400ccc8cf0000010000000000ce00010000",
+	)
+	peerrpctest.Golden(
+		t,
+		changesService,
+		"flotilla.changes",
+		changesRequest{After: feed.Cursor{Group: 1, Index: 2, Term: 3}, Wait: true},
+		"9393010203c3c2",
+		changesReply{Finding: foundEntries, Entries: []wire.Entry{{Term: 4, Index: 3, Kind: wire.EntryData, Data: []byte{9}}}},
+		"92019194040301c40109",
 	)
 	if loadService != "flotilla.weigh" { // package steward checks its bytes
 		t.Errorf("the service flotilla.weigh is now called %s", loadService)

@@ -9,12 +9,13 @@ import (
 
 // Commands reads committed commands from the log of this node's replica.
 func (g *Group) Commands(after, through Index, maxBytes int) (commands []Command, last Index, err error) {
-	s, here := g.host.engine.GroupStatus(g.id)
 	var replica *multiraft.Watcher
-	if here {
+	if g.inService() {
 		replica, _ = g.host.engine.Watch(g.id)
 	}
-	if replica == nil || s.Err != nil {
+	s, _ := g.host.engine.GroupStatus(g.id)
+	// If the replica is still in service now, s is its status and not that of a successor.
+	if replica == nil || replica.Err() != nil {
 		return nil, after, &Error{
 			Code:   wire.CodeUnknownGroup,
 			Group:  g.id,

@@ -406,7 +406,7 @@ func (a *applier) clear() {
 // wait here so that the applier can serve other groups, and are retried with each tick. The core's
 // MaxCommittedBytes bounds them. Only the applier that is running the group uses them.
 type deferredWork struct {
-	batch *applyBatch // nil if none is deferred
+	batch applyBatch
 	jobs  []applyJob
 }
 
@@ -415,7 +415,10 @@ type deferredWork struct {
 // ApplyWaits.
 func (a *applier) deferBatch(g *group, why error) {
 	// Move the batch to the group, together with its buffers. The applier starts with new ones.
-	g.apply.deferred.batch = new(a.applyBatch)
+	if g.apply.deferred == nil {
+		g.apply.deferred = new(deferredWork)
+	}
+	g.apply.deferred.batch = a.applyBatch
 	a.applyBatch = applyBatch{}
 	if !g.noSpace.Swap(true) {
 		g.e.outOfSpaceGroups.Store(g, nil)
@@ -425,12 +428,12 @@ func (a *applier) deferBatch(g *group, why error) {
 
 // resume retries the deferred batch, and puts the deferred jobs in front of the new ones.
 func (a *applier) resume(g *group) error {
-	if g.apply.deferred.batch == nil || len(g.apply.deferred.batch.spans) == 0 {
+	if g.apply.deferred == nil || len(g.apply.deferred.batch.spans) == 0 {
 		return nil
 	}
-	a.applyBatch = *g.apply.deferred.batch
+	a.applyBatch = g.apply.deferred.batch
 	a.jobs = append(g.apply.deferred.jobs, a.jobs...)
-	g.apply.deferred = deferredWork{}
+	g.apply.deferred = nil
 	if g.fault.Load() != nil {
 		a.abandon(g)
 		return nil
@@ -447,11 +450,12 @@ func (g *group) clearNoSpace() {
 	}
 }
 
-// drop fails the requests in the deferred batch and jobs.
+// drop fails the requests in the deferred batch and jobs. d may be nil.
 func (d *deferredWork) drop(g *group, why *wire.Error) {
-	if d.batch != nil {
-		d.batch.refuse(g, why)
+	if d == nil {
+		return
 	}
+	d.batch.refuse(g, why)
 	for i := range d.jobs {
 		d.jobs[i].refuse(why)
 	}

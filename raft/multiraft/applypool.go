@@ -58,8 +58,8 @@ type applyState struct {
 	term   atomic.Uint64
 	parked []*read // reads that wait for their index to be applied, by rising index
 	// deferred holds a batch of entries that the machine could not apply for lack of disk space,
-	// and the jobs that came after it. They are retried at each tick.
-	deferred deferredWork
+	// and the jobs that came after it. They are retried at each tick. It is nil if there are none.
+	deferred *deferredWork
 	// freezeEnded is closed when the latest call of FreezeBeside has ended, in which the machine
 	// writes its state while it goes on applying. It is nil before the first such call.
 	freezeEnded chan struct{}

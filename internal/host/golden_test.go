@@ -26,7 +26,7 @@ func TestGoldenServices(t *testing.T) {
 		changesRequest{After: feed.Cursor{Group: 1, Index: 2, Term: 3}, Wait: true},
 		"9393010203c3c2",
 		changesReply{Finding: foundEntries, Entries: []wire.Entry{{Term: 4, Index: 3, Kind: wire.EntryData, Data: []byte{9}}}},
-		"92019194040301c40109",
+		"92019194040302c40109",
 	)
 	if loadService != "flotilla.weigh" { // package steward checks its bytes
 		t.Errorf("the service flotilla.weigh is now called %s", loadService)

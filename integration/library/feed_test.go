@@ -168,7 +168,7 @@ type subscriber struct {
 }
 
 func subscribe(t *testing.T, g *flotilla.Group, seen uint64, after flotilla.Cursor) *subscriber {
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	s := &subscriber{t: t, seen: seen, cursor: after}
 	s.next, s.stop = iter.Pull2(g.Changes(ctx, after))
 	t.Cleanup(cancel)
@@ -256,33 +256,37 @@ func TestStateAndFeedGiveEachCommandOnce(t *testing.T) {
 func TestFeedGoesOnThroughFailuresAndMoves(t *testing.T) {
 	withFeed(t, 4, feedConfig(3), func(t *testing.T, c *feedCluster) {
 		away, mover := c.away(), c.followers()[0]
-		remote := subscribeNow(t, c.at(away)).inBackground(40)
-		local := subscribeNow(t, c.at(mover)).inBackground(40)
-		c.write(10, 0)
+		remote, local := subscribeNow(t, c.at(away)), subscribeNow(t, c.at(mover))
+		writeAfter := func(trouble func()) {
+			t.Helper()
+			remoteEnded, localEnded := remote.inBackground(c.written+5), local.inBackground(c.written+5)
+			trouble()
+			c.write(5, 0)
+			check(t, <-remoteEnded)
+			check(t, <-localEnded)
+		}
 		for _, id := range c.Running() {
 			if id != away && id != mover {
-				c.Kill(id)
-				c.write(5, 0)
+				writeAfter(func() { c.Kill(id) })
 				c.Restart(id)
 				c.WaitReady(id)
 			}
 		}
 
 		voters := slices.DeleteFunc(c.Running(), func(id flotilla.NodeID) bool { return id == mover })
-		check(t, c.Node(away).Admin().DrainNode(t.Context(), mover))
-		for here := true; here; time.Sleep(time.Second) {
-			_, here = c.Node(mover).Replica(1)
-		}
-		c.write(20, 0)
-		check(t, <-remote)
-		check(t, <-local)
+		writeAfter(func() {
+			check(t, c.Node(away).Admin().DrainNode(t.Context(), mover))
+			for here := true; here; time.Sleep(time.Second) {
+				_, here = c.Node(mover).Replica(1)
+			}
+		})
 
 		_, cursor := countAt(t, c.at(mover))
 		for _, id := range voters {
 			c.Restart(id)
 		}
 		c.write(1, 0)
-		check(t, subscribe(t, c.at(away), 40, parseCursor(t, "%v", cursor)).readThrough(41))
+		check(t, subscribe(t, c.at(away), c.written-1, parseCursor(t, "%v", cursor)).readThrough(c.written))
 	})
 }
 

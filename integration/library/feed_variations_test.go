@@ -31,7 +31,6 @@ func TestIdleReadersWakeNoGroupAndShareOneCall(t *testing.T) {
 		}
 		usual := framesIn(time.Minute)
 
-		before := forwardFrames(c.Node(away))
 		ended := make(chan error)
 		const readers = 100
 		for range readers {
@@ -49,12 +48,13 @@ func TestIdleReadersWakeNoGroupAndShareOneCall(t *testing.T) {
 		if got := framesIn(time.Minute); got > usual+1 {
 			t.Errorf("%d frames with idle readers, and %d without", got, usual)
 		}
-		c.write(10, 0)
+		before := c.Node(away).Stats().Transport.Forward.ReceivedBytes
+		c.write(10, 1<<10)
 		for range 2 * readers {
 			check(t, <-ended)
 		}
-		if got := forwardFrames(c.Node(away)) - before; got > 2*usual+30 {
-			t.Errorf("%d frames for 10 commands, and %d when idle", got, usual)
+		if got := c.Node(away).Stats().Transport.Forward.ReceivedBytes - before; got > 20<<10 {
+			t.Errorf("the node has received %d bytes for commands of 10 KiB", got)
 		}
 	})
 }
@@ -213,6 +213,32 @@ func TestFeedNamesTheNodeThatNeedsAnUpgrade(t *testing.T) {
 			if flotilla.CodeOf(err) != flotilla.CodeConflict || !strings.Contains(err.Error(), "node 1 must be upgraded") {
 				t.Errorf("got %v", err)
 			}
+		}
+	})
+}
+
+// A node waits for at most 1,024 groups at another, and polls the rest.
+func TestFeedOfMoreGroupsThanLongPolls(t *testing.T) {
+	cfg := flotilla.Config{Groups: 2200, Replication: 1, NewMachine: newTally}
+	withFeed(t, 2, cfg, func(t *testing.T, c *feedCluster) {
+		var groups []flotilla.GroupID
+		ended := make(chan error, cfg.Groups)
+		for _, id := range c.Node(1).Groups() {
+			if _, here := c.Node(1).Replica(id); !here {
+				groups = append(groups, id)
+				s := subscribe(t, c.Node(1).Group(id), 0, flotilla.Cursor{})
+				go func() { ended <- s.readThrough(1) }()
+			}
+		}
+		if len(groups) <= 1024 {
+			t.Fatalf("only %d groups are at the other node", len(groups))
+		}
+		time.Sleep(3 * time.Second)
+		for _, id := range groups {
+			c.Node(2).Group(id).ProposeAsync(t.Context(), numbered(1, 0))
+		}
+		for range groups {
+			check(t, <-ended)
 		}
 	})
 }

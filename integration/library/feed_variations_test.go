@@ -60,7 +60,8 @@ func TestIdleReadersWakeNoGroupAndShareOneCall(t *testing.T) {
 }
 
 func TestFeedCarriesTheLargestCommands(t *testing.T) {
-	withFeed(t, 2, flotilla.Config{Groups: 1, Replication: 1, NewMachine: newTally}, func(t *testing.T, c *feedCluster) {
+	cfg := flotilla.Config{Groups: 1, Replication: 1, NewMachine: newTally}
+	withFeed(t, 2, cfg, func(t *testing.T, c *feedCluster) {
 		ended := subscribeNow(t, c.at(c.away())).inBackground(3)
 		c.write(1, 4<<20)
 		c.write(1, 20<<10)
@@ -210,7 +211,8 @@ func TestFeedNamesTheNodeThatNeedsAnUpgrade(t *testing.T) {
 		g := c.hosts[2].Group(id)
 		_, _, queryErr := g.QueryAt(t.Context(), nil)
 		for _, err := range []error{queryErr, subscribe(t, g, 0, flotilla.Cursor{}).readThrough(1)} {
-			if flotilla.CodeOf(err) != flotilla.CodeConflict || !strings.Contains(err.Error(), "node 1 must be upgraded") {
+			isConflict := flotilla.CodeOf(err) == flotilla.CodeConflict
+			if !isConflict || !strings.Contains(err.Error(), "node 1 must be upgraded") {
 				t.Errorf("got %v", err)
 			}
 		}

@@ -25,7 +25,10 @@ func TestGoldenServices(t *testing.T) {
 		"flotilla.changes",
 		changesRequest{After: feed.Cursor{Group: 1, Index: 2, Term: 3}, Wait: true},
 		"9393010203c3c2",
-		changesReply{Finding: foundEntries, Entries: []wire.Entry{{Term: 4, Index: 3, Kind: wire.EntryData, Data: []byte{9}}}},
+		changesReply{
+			Finding: foundEntries,
+			Entries: []wire.Entry{{Term: 4, Index: 3, Kind: wire.EntryData, Data: []byte{9}}},
+		},
 		"92019194040302c40109",
 	)
 	if loadService != "flotilla.weigh" { // package steward checks its bytes

@@ -2,6 +2,7 @@ package feed
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -29,7 +30,7 @@ func ParseCursor(text string) (Cursor, error) {
 		numbers[i], _ = strconv.ParseUint(field, 10, 64)
 	}
 	c := Cursor{Group: wire.GroupID(numbers[0]), Index: wire.Index(numbers[1]), Term: wire.Term(numbers[2])}
-	namesEntry := min(numbers[0], numbers[1], numbers[2]) > 0 && max(numbers[0], numbers[1], numbers[2]) <= wire.MaxNumber
+	namesEntry := slices.Min(numbers[:]) > 0 && slices.Max(numbers[:]) <= wire.MaxNumber
 	if c.String() != text || !(namesEntry || c == Cursor{}) {
 		return Cursor{}, fmt.Errorf("%.80q is not a cursor", text)
 	}

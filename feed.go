@@ -66,9 +66,9 @@ func (g *Group) QueryAt(ctx context.Context, request []byte) ([]byte, Cursor, er
 // Unless the consumer leaves the loop, the last thing that Changes yields is one of these errors:
 //   - ErrCompacted: no replica has the entries after the cursor, or the cursor is from a history
 //     that a recovery or a restore has lost. Discard what you have derived from the feed, and begin
-//     again with QueryAt. While a replica that may have the entries is down, Changes waits for it.
-//     The zero Cursor gets this error unless a log reaches back to an empty state, which that of an
-//     imported or restored group never does.
+//     again with QueryAt. If only a replica that is down may have the entries, Changes first waits
+//     for it for five election timeouts. The zero Cursor gets this error unless a log reaches back
+//     to an empty state, which that of an imported or restored group never does.
 //   - CodeUnknownGroup: the group was deleted, or has never existed. Its last commands may not have
 //     been yielded.
 //   - CodeBadRequest: the cursor is of another group, such as an earlier one with the same name.

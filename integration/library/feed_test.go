@@ -310,10 +310,18 @@ func TestReaderHoldsOnlyTheLocalLogUntilItEnds(t *testing.T) {
 		c.Partition(holder)
 		late := subscribe(t, c.at(other), 1, start)
 		ended := late.inBackground(c.written)
-		time.Sleep(10 * time.Second)
+		time.Sleep(2 * time.Second)
 		c.Heal()
 		check(t, <-ended)
 		late.stop()
+
+		// A longer absence does not stop the reader, which is told to load the state instead.
+		c.Partition(holder)
+		if err := subscribe(t, c.at(other), 1, start).readThrough(c.written); !errors.Is(err, flotilla.ErrCompacted) {
+			t.Errorf("while the only replica with the entries stays away: %v, want ErrCompacted", err)
+		}
+		c.Heal()
+		time.Sleep(6 * time.Minute) // until that reader's hold on the log has ended
 
 		check(t, local.readThrough(c.written))
 		local.stop()

@@ -16,9 +16,18 @@ import (
 // (DESIGN.md#the-change-feed). changes_replica.go has what one replica answers, and
 // changes_remote.go the calls to other nodes.
 
-// stalledElections is the number of election timeouts after which a reader that no replica can
-// serve is reported in the log.
-const stalledElections = 30
+// These count election timeouts.
+const (
+	// stalledElections is when a reader that no replica can serve is reported in the log.
+	stalledElections = 30
+	// absentElections is how long a reader waits for a replica that is away, if those that answer
+	// have dropped the entries. It covers a restart. A longer wait would let one lost node stop the
+	// reader, who can always load the state again.
+	absentElections = 5
+)
+
+// errDroppedInReach marks a round in which only a replica that is away may have the entries.
+var errDroppedInReach = errors.New("the other replicas have dropped the entries")
 
 // Changes yields the commands of each committed entry after a cursor, and waits for more. Each
 // slice has at least one command, and belongs to the caller, except for the commands' Data.
@@ -89,6 +98,9 @@ func (g *Group) nextBatch(ctx context.Context, after feed.Cursor, source NodeID)
 		if !wire.MayRetryLater(err) {
 			return batch, err
 		}
+		if errors.Is(err, errDroppedInReach) && paused >= absentElections*cfg.ElectionTimeout {
+			return nil, fmt.Errorf("%v: %w", err, wire.ErrCompacted)
+		}
 		if paused > stalledElections*cfg.ElectionTimeout && !warned && !errors.Is(err, errNoLongPoll) {
 			warned = true
 			g.host.log.Warn("a reader of the change feed waits for a replica", "group", g.id, "error", err)
@@ -149,6 +161,8 @@ func (g *Group) readAnyReplica(ctx context.Context, request changesRequest, sour
 	}
 
 	switch {
+	case undecided != nil && compacted:
+		return nil, fmt.Errorf("%w, and %w", undecided, errDroppedInReach)
 	case undecided != nil:
 		return nil, undecided
 	case compacted:

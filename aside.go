@@ -9,7 +9,7 @@ import (
 
 // Aside is a folder or file in the data directory that the node keeps until it is discarded:
 //   - a folder below "aside", with the files that the node had before it joined as an empty one, or
-//     that a recovery has passed over;
+//     that a recovery has passed over, or with the damaged directory of a DiskMachine;
 //   - the state of a replica that has differed from a majority, or the report on it;
 //   - a keyspace's file that belongs to another cluster or group;
 //   - the copy of a state that a Durable machine had before the node wrote to it.
@@ -19,8 +19,8 @@ type Aside struct {
 	Path string
 	// Kind is "folder", "diverged", "foreign" or "found".
 	Kind string
-	// Reason says why a folder was made: "superseded", "no_catalog", "requested" or "recovery". It
-	// is empty if that is not known.
+	// Reason says why a folder was made: "superseded", "no_catalog", "requested", "recovery",
+	// "stray" or "damaged". It is empty if that is not known.
 	Reason string
 	// Bytes is the disk space that it takes.
 	Bytes int64

@@ -140,9 +140,9 @@ type Config struct {
 	CheckInterval time.Duration
 
 	// NewMachine creates the state machine of a data group. OpenMachine does the same, but can
-	// return an error. Exactly one of them is required. It is called for each group, and must
-	// return a separate machine for each, unless the machine implements Shared. Calls for different
-	// groups may run at the same time.
+	// return an error. Exactly one of them, or else DiskKinds[""], is required. It is called for
+	// each group, and must return a separate machine for each, unless the machine implements
+	// Shared. Calls for different groups may run at the same time.
 	//
 	// If it fails, panics or returns nil, the group is out of service on this node until the node's
 	// next start. The group's data is kept. The exception is a temporary error (see ErrReopen),
@@ -158,16 +158,29 @@ type Config struct {
 	// runtime.Goexit, as testing.T.Fatal does. That saves a goroutine per call of Vet. Panics are
 	// still contained. If the promise is broken, groups may hang.
 	NoGoexit bool
-	// Vet, if set, validates each command of a data group before it is proposed; an error or a
-	// panic refuses the command. Set it if Apply fails on malformed commands: once in the log, such
-	// a command takes the group out of service on every node. Any goroutine may call it. It must
-	// neither block nor change the command, but may keep it. For a command of a newer version, see
-	// NeedsVersion.
+	// Vet, if set, validates each command of a group of the default kind before it is proposed; an
+	// error or a panic refuses the command. Set it if Apply fails on malformed commands: once in
+	// the log, such a command takes the group out of service on every node. Any goroutine may call
+	// it. It must neither block nor change the command, but may keep it. For a command of a newer
+	// version, see NeedsVersion.
+	//
+	// It never sees the commands of a named kind, which has a Vet of its own. So if Vet and
+	// MachineVersion are set, every named kind in Kinds and DiskKinds must have one. It may be the
+	// same function.
 	Vet func(command []byte) error
 	// Kinds holds further kinds of state machines, by name, for groups created by
 	// Admin.CreateGroup. All nodes must have the same kinds.
 	Kinds map[string]Kind
-	// KindVersions has, for each of the Kinds that an upgrade has added, the MachineVersion that
+	// DiskKinds is like Kinds, for machines that keep their state in a directory which the node
+	// owns. The name "" stands for the default kind, in place of NewMachine. No name may be in both
+	// Kinds and DiskKinds.
+	//
+	// A kind may move between the two, if its snapshots keep their format. Its new machines begin
+	// empty, and get their state from the node's snapshot and log, or else from a peer. So restart
+	// one node at a time, and wait until its replicas serve. The earlier files are left as they
+	// are: remove your own yourself, and the node erases its directory when the replica leaves.
+	DiskKinds map[string]DiskKind
+	// KindVersions has, for each named kind that an upgrade has added, the MachineVersion that
 	// came with it. The cluster gets no group of that kind before it has reached that version. For
 	// a kind that is not listed, a node goes by the programs that it remembers having run, and a
 	// new node remembers none.
@@ -201,7 +214,9 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Kind is a named kind of state machine. Its fields correspond to Config.NewMachine and Config.Vet.
+// Kind is a named kind of state machine. Its fields do for the groups of this kind what
+// Config.NewMachine and Config.Vet do for those of the default kind. Without a Vet of its own, the
+// kind's commands are not validated.
 type Kind = struct {
 	New func(GroupID) StateMachine
 	Vet func(command []byte) error

@@ -196,8 +196,8 @@ type Stats struct {
 // is -1.
 func (h *Host) DiskUsage() DiskUsage { return DiskUsage(h.impl().DiskUsage()) }
 
-// DiskUsage is the disk space that a node uses and has left, in bytes. The files of a program's own
-// Durable machines are not counted; those of keyspaces are.
+// DiskUsage is the disk space that a node uses and has left, in bytes. The files that a Durable
+// machine keeps in a place of its own are not counted.
 type DiskUsage struct {
 	// Log, Snapshots and Catalog are the sizes of the Raft log, of the stored and partly received
 	// snapshots, and of the catalog's file.
@@ -214,6 +214,8 @@ type DiskUsage struct {
 	Evidence int64
 	// Aside is the size of the folders that the node has set aside (see Host.ListAside).
 	Aside int64
+	// Machines is the size of the directories of the machines of Config.DiskKinds.
+	Machines int64
 }
 
 // Total returns the disk space that the node uses.

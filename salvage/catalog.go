@@ -16,6 +16,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/format/state"
+	"flotilla/internal/host/replica/machinestate"
 	"flotilla/internal/host/replica/owner"
 	"flotilla/raft/wire"
 	"flotilla/salvage/internal/lostcatalog"
@@ -70,7 +71,8 @@ func (j *job) readCatalog(ctx context.Context, d *directory) error {
 
 // hasData reports whether d has anything besides a catalog.
 func (d *directory) hasData() bool {
-	hasFiles := owner.MayHoldFiles(filepath.Join(d.path, flotilla.KeyspaceDir))
+	hasFiles := owner.MayHoldFiles(filepath.Join(d.path, flotilla.KeyspaceDir)) ||
+		machinestate.DirectoriesIn(d.path).MayHoldState()
 	return hasFiles || len(d.snapshots) > 0 || (d.log != nil && len(d.log.Groups()) > 0)
 }
 

@@ -13,6 +13,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/host/replica/aside"
 	"flotilla/internal/host/replica/hashcheck"
+	"flotilla/internal/host/replica/machinestate"
 	"flotilla/internal/host/replica/owner"
 	"flotilla/internal/host/starts"
 	"flotilla/raft/logstore"
@@ -44,6 +45,10 @@ type directory struct {
 	// reverted says that the directory is known to be an older copy of a node's directory, or a
 	// clone of one.
 	reverted bool
+	// diverged are the groups whose state here has differed from a majority. hasForeignMachines says
+	// that the machines' directories belong to another data directory.
+	diverged           []wire.GroupID
+	hasForeignMachines bool
 }
 
 // snapshot is a snapshot file and the directory that holds it.
@@ -114,6 +119,7 @@ func (j *job) dropDiverged(d *directory) error {
 		g, _ := d.view.FindGroup(id)
 		return g.ReplicaSince(d.view.Identity.NodeID)
 	})
+	d.diverged = groups
 	for _, g := range groups {
 		j.addNote("group %d: the state in %s differed from a majority and is not used; to use it all the same, remove %s",
 			g, d.path, hashcheck.MarkerPath(d.path, g))
@@ -134,6 +140,7 @@ func (j *job) openFiles(d *directory) error {
 			return err
 		}
 	}
+	d.hasForeignMachines = j.leavesOutForeign(d, machinestate.Folder)
 	if j.leavesOutForeign(d, "snap") {
 		return nil
 	}

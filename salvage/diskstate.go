@@ -53,11 +53,11 @@ type diskState struct {
 // listDiskStates asks Config.Kept for the machine states in d, and adds them to j.diskStates. For a
 // state that cannot be used, it adds a note to the job's report instead.
 func (j *job) listDiskStates(ctx context.Context, d *directory, cluster wire.ClusterID) error {
-	if j.cfg.Kept == nil {
-		return nil
-	}
 	if j.diskStates == nil {
 		j.diskStates = map[wire.GroupID][]diskState{}
+	}
+	if j.cfg.Kept == nil {
+		return nil
 	}
 
 	var states []Kept

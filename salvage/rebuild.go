@@ -73,6 +73,9 @@ func (j *job) rebuildCatalog(ctx context.Context, h *history) (*catalog.View, er
 // newMachine gets a machine for g from Config.NewMachine, and checks that it is empty and supports
 // snapshots.
 func (j *job) newMachine(g *catalog.Group) (flotilla.Snapshotter, error) {
+	if j.cfg.NewMachine == nil {
+		return nil, &flotilla.ConfigError{Text: fmt.Sprintf("the kind %q is not in DiskKinds: set NewMachine", g.Kind)}
+	}
 	made, err := j.cfg.NewMachine(g.ID, g.Kind)
 	if err != nil {
 		return nil, err
@@ -108,10 +111,23 @@ func (j *job) writeState(ctx context.Context, w io.Writer, g *catalog.Group, h *
 		return err
 	}
 
+	if _, isOnDisk := j.cfg.DiskKinds[g.Kind]; isOnDisk {
+		return j.withDiskMachine(g, nil, func(machine flotilla.DiskMachine, applied wire.Index) error {
+			if applied != 0 {
+				return &flotilla.ConfigError{Text: "the state machine is not empty: keep its state in its directory"}
+			}
+			return h.rebuild(ctx, w, machine)
+		})
+	}
 	machine, err := j.newMachine(g)
 	if err != nil {
 		return err
 	}
+	return h.rebuild(ctx, w, machine)
+}
+
+// rebuild brings an empty machine to the end of h, and writes its state to w.
+func (h *history) rebuild(ctx context.Context, w io.Writer, machine flotilla.Snapshotter) error {
 	if h.diskState != nil {
 		if err := h.diskState.restore(machine); err != nil {
 			return fmt.Errorf("restore %s: %w", h.diskState.Path, err)
@@ -125,7 +141,7 @@ func (j *job) writeState(ctx context.Context, w io.Writer, g *catalog.Group, h *
 		}
 	}
 
-	err = h.replay(ctx, func(batch []flotilla.Command) error {
+	err := h.replay(ctx, func(batch []flotilla.Command) error {
 		_, err := machine.Apply(batch)
 		return err
 	})
@@ -137,11 +153,17 @@ func (j *job) writeState(ctx context.Context, w io.Writer, g *catalog.Group, h *
 	if err := h.cleanUpAfterRescue(machine); err != nil {
 		return err
 	}
+	return writeFrozen(w, machine)
+}
 
+// writeFrozen writes the state of machine to w. It closes the Frozen even after a panic, because a
+// DiskMachine is released then, and may wait for that.
+func writeFrozen(w io.Writer, machine flotilla.Snapshotter) (err error) {
 	frozen, err := machine.Freeze()
 	if err != nil {
 		return err
 	}
+	defer func() { err = errors.Join(err, frozen.Close()) }()
 	_, err = frozen.WriteTo(w)
-	return errors.Join(err, frozen.Close())
+	return err
 }

@@ -53,13 +53,17 @@ type Config struct {
 	// files of its own, must put them in a temporary place, never in a node's directory. Save uses
 	// one machine at a time and closes none.
 	NewMachine func(group flotilla.GroupID, kind string) (flotilla.StateMachine, error)
+	// DiskKinds are those of the nodes' flotilla.Config. NewMachine is not called for these kinds,
+	// and may be nil if there are no others. Save opens copies of the machines' directories, which
+	// it makes beside Archive, so leave space there for two states. It releases each machine.
+	DiskKinds map[string]flotilla.DiskKind
 	// MachineVersion is the version of those machines, as in flotilla.Config. An older machine
 	// could misread a command or a state, so it must be at least that of the cluster.
 	MachineVersion uint32
 	// Kept, if set, lists the states that Durable machines have left in the data directory dir.
 	// Save uses such a state if it is ahead of what the snapshots and logs give, as when those are
 	// damaged. Large keyspaces and large machines with StateSize need Kept, because they have no
-	// snapshot files. It must not write to dir.
+	// snapshot files. It must not write to dir. The machines of DiskKinds do not need it.
 	Kept func(dir string, cluster wire.ClusterID) ([]Kept, error)
 	// FreeSpace, if set, returns the free bytes in the archive's directory. Save then checks that
 	// the archive fits before it begins to write. It assumes that the temporary files of keyspaces
@@ -83,9 +87,9 @@ var (
 	// ErrLoss says that a group is Uncertain or Incomplete. Supply more directories, or set
 	// Config.AcceptLoss.
 	ErrLoss = errors.New("acknowledged writes may be missing")
-	// ErrEmpty says that a group is Missing. If its machine is Durable, set Config.Kept first: a
-	// large keyspace or a machine with StateSize has its state only in its own files. Otherwise
-	// supply more directories, or set Config.AcceptEmpty, which goes on without the group.
+	// ErrEmpty says that a group is Missing. If its machine is Durable, set Config.DiskKinds or
+	// Config.Kept first: a large state on disk is only in the machine's files. Otherwise supply
+	// more directories, or set Config.AcceptEmpty, which goes on without the group.
 	ErrEmpty = errors.New("some groups have no usable replica")
 	// ErrMismatch says that the directories are of different clusters, or disagree on a
 	// committed entry.
@@ -166,7 +170,7 @@ func (r *Report) has(v Verdict) bool {
 // are ErrMismatch, flotilla.ErrMachineVersion, a *flotilla.ConfigError, catalog.ErrInUse if a node
 // is still running, fs.ErrExist if the archive exists, and any error of a machine or a disk.
 func Save(ctx context.Context, cfg Config) (Report, error) {
-	if len(cfg.Dirs) == 0 || cfg.Archive == "" || cfg.NewMachine == nil {
+	if len(cfg.Dirs) == 0 || cfg.Archive == "" || (cfg.NewMachine == nil && len(cfg.DiskKinds) == 0) {
 		return Report{}, &flotilla.ConfigError{Text: "salvage needs Dirs, Archive and NewMachine"}
 	}
 	j := &job{cfg: cfg}
@@ -226,6 +230,9 @@ func (j *job) findHistories(ctx context.Context) error {
 		}
 		h := meta
 		if g.ID != wire.MetadataGroup {
+			if err := j.addMachineDirectories(ctx, g); err != nil {
+				return fmt.Errorf("group %d: %w", g.ID, err)
+			}
 			h, err = j.findHistory(ctx, g.ID)
 			if err != nil {
 				return fmt.Errorf("group %d: %w", g.ID, err)

@@ -15,7 +15,7 @@ import (
 // Open examines the data directories of a lost cluster as Save does, but writes no archive. It
 // returns a description of each group that was found. flotilla's own restore uses it to compare the
 // directories with other sources, such as a backup. Of cfg, Open uses only Dirs, Catalog,
-// Only, NewMachine, MachineVersion and Kept.
+// Only, NewMachine, DiskKinds, MachineVersion and Kept.
 //
 // The work has three steps:
 //

@@ -9,6 +9,7 @@ import (
 	"flotilla/internal/host/replica/aside"
 	"flotilla/internal/host/replica/hashcheck"
 	"flotilla/internal/host/replica/kept"
+	"flotilla/internal/host/replica/machinestate"
 	"flotilla/internal/sys/fileutil"
 )
 
@@ -20,11 +21,12 @@ type DiskUsage struct {
 	Unfinished              int64
 	Evidence                int64
 	Aside                   int64
+	Machines                int64
 }
 
 // Total returns the disk space that the node uses.
 func (u DiskUsage) Total() int64 {
-	return u.Log + u.Snapshots + u.Catalog + u.Keyspaces + u.Evidence + u.Aside
+	return u.Log + u.Snapshots + u.Catalog + u.Keyspaces + u.Evidence + u.Aside + u.Machines
 }
 
 const (
@@ -96,6 +98,12 @@ func (h *Host) measureDisk() {
 		keyspaces := sizeBelow(dir)
 		u.Keyspaces += keyspaces.total
 		u.Unfinished += keyspaces.unfinished
+	}
+
+	directories := machinestate.DirectoriesIn(h.cfg.Dir)
+	groups, _ := directories.Groups() // what cannot be read is left out, as in sizeBelow
+	for _, id := range groups {
+		u.Machines += directories.Size(id)
 	}
 
 	// Nobody is writing the evidence, so none of it counts as unfinished, whatever its names.

@@ -96,7 +96,8 @@ func (h repairHost) LeadsAt(ctx context.Context, peer NodeID, id GroupID) error 
 }
 
 func (h repairHost) GroupConfig(id GroupID) multiraft.GroupConfig {
-	return h.machines.GroupConfig(h.dir.Group(id))
+	status, _ := h.engine.GroupStatus(id)
+	return h.machines.RestartConfig(h.dir.Group(id), status.Err)
 }
 
 // Differs reports whether this node's replica is still in service although a check has found that

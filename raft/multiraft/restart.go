@@ -41,14 +41,23 @@ var ErrLogUnread = errors.New("the disk failed a read of the log")
 // with a new machine.
 //
 // A restart does not close the earlier machine. If that machine has a Close method, it may hold
-// resources that its successor needs, so the cause is ErrLogUnread. A FileMachine is the exception:
-// it expects to be replaced without being closed.
+// resources that its successor needs, so the cause is ErrLogUnread. A FileMachine and a Replaceable
+// are the exceptions: they expect to be replaced without being closed.
 func afterFailedRead(m StateMachine) error {
 	_, hasClose := m.(io.Closer)
-	if _, isFileMachine := m.(FileMachine); hasClose && !isFileMachine {
+	_, isFileMachine := m.(FileMachine)
+	_, isReplaceable := m.(Replaceable)
+	if hasClose && !isFileMachine && !isReplaceable {
 		return ErrLogUnread
 	}
 	return ErrReopen
+}
+
+// Replaceable is a machine with a Close method whose resources the engine's caller frees before it
+// makes a successor.
+type Replaceable interface {
+	// ExpectsReplacement only marks the type. It is never called.
+	ExpectsReplacement()
 }
 
 // startError says why a replica could not be started from its machine, snapshots and log.

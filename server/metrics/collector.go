@@ -161,8 +161,9 @@ func (r *scrape) collect(ch chan<- prometheus.Metric) {
 		"keyspaces": r.disk.Keyspaces,
 		"evidence":  r.disk.Evidence,
 		"aside":     r.disk.Aside,
+		"machines":  r.disk.Machines,
 	} {
-		gauge("disk_used_bytes", "Size of the node's files: log, snapshots, catalog, keyspaces, evidence, aside. With many files, it is measured once a minute.",
+		gauge("disk_used_bytes", "Size of the node's files: log, snapshots, catalog, keyspaces, evidence, aside, machines. With many files, it is measured once a minute.",
 			float64(n), "kind", kind)
 	}
 

@@ -65,6 +65,7 @@ type Config struct {
 	NoGoexit          bool
 	Vet               func(command []byte) error
 	Kinds             map[string]Kind
+	DiskKinds         map[string]DiskKind
 	KindVersions      map[string]uint32
 	OpenKind          func(kind string, id wire.GroupID) (StateMachine, error)
 	Keyspaces         hooks.Keyspaces
@@ -76,10 +77,23 @@ type Config struct {
 	Logger            *slog.Logger
 }
 
-// Kind is a named kind of state machine. Its fields correspond to Config.NewMachine and Config.Vet.
+// Kind is identical to flotilla.Kind.
 type Kind = struct {
 	New func(wire.GroupID) StateMachine
 	Vet func(command []byte) error
+}
+
+// DiskKind is identical to flotilla.DiskKind.
+type DiskKind = struct {
+	Open func(id wire.GroupID, dir string) (DiskMachine, error)
+	Vet  func(command []byte) error
+}
+
+// DiskMachine is identical to flotilla.DiskMachine.
+type DiskMachine = interface {
+	multiraft.Snapshotter
+	Applied() wire.Index
+	Release() error
 }
 
 // Defaults and limits of a Config, with the reason of each.
@@ -138,13 +152,8 @@ func (c Config) Validate() error {
 	)
 	err = catalog.CheckZone(c.Zone)
 	errs.If(c.Zone != "" && err != nil, "%v", err)
-	errs.If(c.NewMachine == nil && c.OpenMachine == nil, "no state machines: set NewMachine")
-	errs.If(c.NewMachine != nil && c.OpenMachine != nil, "set NewMachine or OpenMachine, not both")
-	errs.If(
-		c.MachineVersion > 0 && !c.hasVet() && len(c.KindVersions) == 0,
-		"machine version %d needs a Vet that marks its commands with NeedsVersion",
-		c.MachineVersion,
-	)
+	errs = append(errs, c.checkMachines()...)
+	errs = append(errs, c.checkVets()...)
 	errs.If(c.MachineWorkers < 0, "%d machine workers: 1 at least", c.MachineWorkers)
 	errs.If(c.Bootstrap && len(c.InitialCluster) > 0, "give either bootstrap or an initial cluster, not both")
 	errs.If(
@@ -155,10 +164,6 @@ func (c Config) Validate() error {
 		c.CADir != "" && (c.TLS != nil || c.TLSDir != "" || c.JoinToken != ""),
 		"with CADir the node issues its own certificate: leave out TLS, TLSDir and JoinToken",
 	)
-	for name, k := range c.Kinds {
-		errs.If(name == "" || (k.New == nil && c.OpenKind == nil), "kind %q of state machines: it needs a name and New",
-			name)
-	}
 	for name, version := range c.KindVersions {
 		errs.If(!slices.Contains(c.OwnKinds(), name), "KindVersions has %q, which is none of the program's Kinds", name)
 		errs.If(version > c.MachineVersion, "kind %q needs machine version %d, but MachineVersion is %d",
@@ -185,6 +190,46 @@ func (c Config) Validate() error {
 		"snapshot chunk of %d bytes: %d to %d", d.SnapshotChunk, snapshotstream.MinChunk, snapshotstream.MaxChunk)
 	errs.If(d.SnapshotRate < minRate, "snapshot rate of %d bytes per second: %d at least", d.SnapshotRate, minRate)
 	return errors.Join(errs...)
+}
+
+// checkMachines returns an error for each kind that has no constructor, or more than one.
+func (c *Config) checkMachines() (errs bootstrap.Faults) {
+	_, isDefaultOnDisk := c.DiskKinds[""]
+	hasDefault := c.NewMachine != nil || c.OpenMachine != nil
+	errs.If(!hasDefault && !isDefaultOnDisk, "no state machines: set NewMachine")
+	errs.If(c.NewMachine != nil && c.OpenMachine != nil, "set NewMachine or OpenMachine, not both")
+	errs.If(hasDefault && isDefaultOnDisk, `DiskKinds[""] takes the place of NewMachine and OpenMachine: set only one`)
+	for name, k := range c.Kinds {
+		errs.If(name == "" || (k.New == nil && c.OpenKind == nil), "kind %q of state machines: it needs a name and New",
+			name)
+	}
+	for name, k := range c.DiskKinds {
+		_, isInKinds := c.Kinds[name]
+		errs.If(isInKinds, "kind %q of state machines is in both Kinds and DiskKinds", name)
+		errs.If(k.Open == nil, "kind %q of state machines: it needs Open", name)
+	}
+	return errs
+}
+
+// checkVets refuses a program whose marks of new commands would not be read. Its replicas would
+// differ after a rolling upgrade.
+func (c *Config) checkVets() (errs bootstrap.Faults) {
+	errs.If(c.Vet != nil && c.DiskKinds[""].Vet != nil, `set Vet or DiskKinds[""].Vet, not both`)
+	if c.MachineVersion == 0 {
+		return errs
+	}
+	errs.If(
+		!c.hasVet() && len(c.KindVersions) == 0,
+		"machine version %d needs a Vet that marks its commands with NeedsVersion",
+		c.MachineVersion,
+	)
+	for _, name := range c.OwnKinds() {
+		k, _ := c.KindOf(name)
+		errs.If(c.Vet != nil && k.Vet == nil,
+			"kind %q has no Vet, and Config.Vet guards only the default kind: with a MachineVersion, "+
+				"give it one, which may be the same function", name)
+	}
+	return errs
 }
 
 // LogFile returns the size in bytes at which a file of the log is followed by the next one.

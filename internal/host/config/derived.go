@@ -17,22 +17,31 @@ import (
 // This file derives from a Config what several parts of the host need.
 
 // KindOf returns the kind of machine with that name. The empty name stands for the default kind,
-// which Config.NewMachine and Config.Vet describe.
+// which Config.NewMachine and Config.Vet describe. The result for one of the DiskKinds has no New.
 func (c *Config) KindOf(name string) (Kind, error) {
+	if k, isOnDisk := c.DiskKinds[name]; isOnDisk && (name != "" || k.Vet != nil) {
+		return Kind{Vet: k.Vet}, nil
+	}
 	if name == "" {
 		return Kind{New: c.NewMachine, Vet: c.Vet}, nil
 	}
 	k, known := c.Kinds[name]
 	if !known {
-		return k, fmt.Errorf("this program has no state machine of kind %q: add it to Config.Kinds", name)
+		return k, fmt.Errorf("this program has no state machine of kind %q: add it to Config.Kinds or DiskKinds", name)
 	}
 	return k, nil
 }
 
-// OwnKinds returns the names of the program's own Kinds, which leaves out that of keyspaces.
+// OwnKinds returns the names in Kinds and DiskKinds, sorted. It leaves out the default kind and
+// that of keyspaces.
 func (c *Config) OwnKinds() []string {
-	return slices.DeleteFunc(slices.Collect(maps.Keys(c.Kinds)), c.IsKeyspace)
+	names := slices.AppendSeq(slices.Collect(maps.Keys(c.Kinds)), maps.Keys(c.DiskKinds))
+	slices.Sort(names)
+	return slices.DeleteFunc(names, func(name string) bool { return name == "" || c.IsKeyspace(name) })
 }
+
+// HasOnlyNewMachine reports whether NewMachine or OpenMachine makes the machines of all groups.
+func (c *Config) HasOnlyNewMachine() bool { return len(c.Kinds) == 0 && len(c.DiskKinds) == 0 }
 
 // IsKeyspace reports whether the groups of that kind are keyspaces.
 func (c *Config) IsKeyspace(kind string) bool {
@@ -41,12 +50,10 @@ func (c *Config) IsKeyspace(kind string) bool {
 
 // hasVet reports whether the program validates the commands of any of its own machines.
 func (c *Config) hasVet() bool {
-	for name, k := range c.Kinds {
-		if k.Vet != nil && !c.IsKeyspace(name) {
-			return true
-		}
-	}
-	return c.Vet != nil
+	return slices.ContainsFunc(append(c.OwnKinds(), ""), func(name string) bool {
+		k, _ := c.KindOf(name)
+		return k.Vet != nil
+	})
 }
 
 // MarkedVersion returns the version with which the node joins and registers.

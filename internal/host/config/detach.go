@@ -19,6 +19,7 @@ import (
 func (c *Config) Detach() error {
 	c.InitialCluster = maps.Clone(c.InitialCluster)
 	c.Kinds = maps.Clone(c.Kinds)
+	c.DiskKinds = maps.Clone(c.DiskKinds)
 	c.KindVersions = maps.Clone(c.KindVersions)
 	c.Join = slices.Clone(c.Join)
 	c.LeaveClosed = slices.Clone(c.LeaveClosed)

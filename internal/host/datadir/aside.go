@@ -45,7 +45,7 @@ const inUseWait = time.Second
 func (d *Dir) dataParts() []string {
 	parts := slices.Concat([]string{"log"}, d.stateParts())
 	return append(parts,
-		hashcheck.EvidenceDir, "machines", "restores", "checks", "gone", "given-up", "split",
+		hashcheck.EvidenceDir, machinestate.Folder, "restores", "checks", "gone", "given-up", "split",
 		starts.FileName, "catalog.db")
 }
 
@@ -283,6 +283,9 @@ func (d *Dir) partWithState() string {
 		if path := filepath.Join(d.Config.Dir, part); owner.MayHoldFiles(path) {
 			return path
 		}
+	}
+	if machinestate.DirectoriesIn(d.Config.Dir).MayHoldState() {
+		return filepath.Join(d.Config.Dir, machinestate.DirectoriesFolder)
 	}
 	return ""
 }

@@ -9,6 +9,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/host/config"
+	"flotilla/internal/host/replica/machinestate"
 	"flotilla/internal/host/replica/owner"
 )
 
@@ -17,7 +18,13 @@ import (
 
 // ownedFolders returns the paths of the folders that name their owner.
 func (d *Dir) ownedFolders() (paths []string) {
-	for _, part := range slices.Concat([]string{"log"}, d.stateParts()) {
+	parts := slices.Concat([]string{"log"}, d.stateParts())
+	// A folder that was marked once stays marked, even if the program drops its DiskKinds.
+	isMarked, err := owner.Check(filepath.Join(d.Config.Dir, machinestate.Folder), d.Identity)
+	if len(d.Config.DiskKinds) > 0 || isMarked || errors.As(err, new(*owner.ForeignError)) {
+		parts = append(parts, machinestate.Folder)
+	}
+	for _, part := range parts {
 		paths = append(paths, filepath.Join(d.Config.Dir, part))
 	}
 	return paths

@@ -21,6 +21,12 @@ func (d *Dir) Sweeper() *passedover.Sweeper {
 		FileIndex:         d.env.Keyspaces.FileIndex,
 		SetAsideIfForeign: d.env.Keyspaces.SetAsideIfForeign,
 		Kept: func(folder aside.Folder, groups []wire.GroupID) {
+			if folder.Why == aside.Damaged {
+				d.env.AlertLog.Warn("the damaged directory of a state machine is set aside",
+					"path", folder.Path, "groups", groups,
+					"next", "discard it once the replica is back in service: see `flotilla aside list`")
+				return
+			}
 			d.env.AlertLog.Warn("files that this node's catalog cannot account for are set aside",
 				"path", folder.Path, "groups", groups,
 				"next", "the catalog may be an older copy, and they may be the last copy of their keys: "+

@@ -23,6 +23,10 @@ import (
 // checks: it might be used by two groups, or hold state on disk that this node has not written.
 func (r *Registry) createMachine(c *multiraft.GroupConfig, kind string, construct constructor) error {
 	m, err := construct()
+	_, isOnDisk := r.dir.Config.DiskKinds[kind]
+	if isOnDisk {
+		c.Machine = m // even after an error, so that removing the replica erases its directory
+	}
 	// multiraft.Obstacle recognizes errors that may be temporary, such as a full disk or a lack of
 	// descriptors. Wrapping them in ErrReopen makes the node try again.
 	if multiraft.Obstacle(err) && !errors.Is(err, multiraft.ErrReopen) {
@@ -32,15 +36,9 @@ func (r *Registry) createMachine(c *multiraft.GroupConfig, kind string, construc
 		return err
 	}
 
-	r.warnOfMethods(c.ID, m)
-	if err := r.admitMachine(c, kind, m); err != nil {
-		// Undo registerMachine, with which admitMachine has recorded that this group uses m.
-		r.users.Remove(c.ID)
-		// If the program has set no Logger, nobody would see the engine's report of this error. In
-		// that case r.env.AlertLog is the default logger, and differs from r.env.Logger.
-		if risksDataLoss(err) && r.env.AlertLog != r.env.Logger {
-			r.env.AlertLog.Error("a state machine is refused", "group", c.ID, "error", err)
-		}
+	if isOnDisk {
+		c.Applied = m.(Durable).Applied()
+	} else if err := r.admitOrRefuse(c, kind, m); err != nil {
 		return err
 	}
 
@@ -58,11 +56,33 @@ func (r *Registry) createMachine(c *multiraft.GroupConfig, kind string, construc
 	return nil
 }
 
+// admitOrRefuse calls admitMachine, and reports a refusal.
+func (r *Registry) admitOrRefuse(c *multiraft.GroupConfig, kind string, m StateMachine) error {
+	r.warnOfMethods(c.ID, m)
+	err := r.admitMachine(c, kind, m)
+	if err == nil {
+		return nil
+	}
+	// Undo registerMachine, with which admitMachine has recorded that this group uses m.
+	r.users.Remove(c.ID)
+	// If the program has set no Logger, nobody would see the engine's report of this error. In that
+	// case r.env.AlertLog is the default logger, and differs from r.env.Logger.
+	if risksDataLoss(err) && r.env.AlertLog != r.env.Logger {
+		r.env.AlertLog.Error("a state machine is refused", "group", c.ID, "error", err)
+	}
+	return err
+}
+
 // constructorOf returns a function that calls callConstructor, unless g is deleted or a machine
 // waits for it.
 func (r *Registry) constructorOf(g *catalog.Group) constructor {
 	if g.Deleted {
 		return func() (StateMachine, error) { return r.constructDeleted(g.ID) }
+	}
+	if r.awaitsKind(g.ID) {
+		return func() (StateMachine, error) {
+			return nil, fmt.Errorf("the catalog here does not know its kind yet: %w", multiraft.ErrReopen)
+		}
 	}
 	if waiting, found := r.machineWaitingFor(g.ID); found {
 		return func() (StateMachine, error) { return waiting.machine, nil }
@@ -72,6 +92,9 @@ func (r *Registry) constructorOf(g *catalog.Group) constructor {
 
 // callConstructor creates the machine of group id with the program's constructor for the kind.
 func (r *Registry) callConstructor(id wire.GroupID, kind string) (StateMachine, error) {
+	if k, isOnDisk := r.dir.Config.DiskKinds[kind]; isOnDisk {
+		return r.openDiskMachine(id, k)
+	}
 	k, err := r.dir.Config.KindOf(kind)
 	if err != nil {
 		return nil, err

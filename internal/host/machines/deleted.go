@@ -19,7 +19,7 @@ var errDeleted = fmt.Errorf("%w: it is deleted, and its replica here is being re
 // recordKind notes the kind of m, the program's machine of group id, if it has a Close. A program
 // with only the default kind needs no note. A failure is only logged: the node then erases less.
 func (r *Registry) recordKind(id wire.GroupID, kind string, m StateMachine) {
-	if _, closes := m.(io.Closer); !closes || len(r.dir.Config.Kinds) == 0 {
+	if _, closes := m.(io.Closer); !closes || r.dir.Config.HasOnlyNewMachine() {
 		return
 	}
 	if err := machinestate.OwnershipIn(r.dir.Config.Dir).SetKind(id, kind); err != nil {
@@ -28,12 +28,15 @@ func (r *Registry) recordKind(id wire.GroupID, kind string, m StateMachine) {
 }
 
 // constructDeleted creates the machine of a deleted group. It returns errDeleted if there is none
-// to close. So it does for a keyspace, whose file sweepUnusedFiles has removed.
+// to close. So it does for a keyspace or a DiskMachine, whose files sweepUnusedFiles has removed.
 func (r *Registry) constructDeleted(id wire.GroupID) (StateMachine, error) {
 	ownership := machinestate.OwnershipIn(r.dir.Config.Dir)
 	kind, err := ownership.Kind(id)
+	_, isOnDisk := r.dir.Config.DiskKinds[kind]
 	switch isUnrecorded := errors.Is(err, fs.ErrNotExist); {
-	case err == nil, isUnrecorded && len(r.dir.Config.Kinds) == 0:
+	case err == nil && isOnDisk:
+		return nil, fmt.Errorf("the kind %q has moved to Config.DiskKinds since they were written", kind)
+	case err == nil, isUnrecorded && r.dir.Config.HasOnlyNewMachine():
 		return r.callConstructor(id, kind)
 	case isUnrecorded && !ownership.Has(id):
 		return nil, errDeleted

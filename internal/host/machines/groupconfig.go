@@ -19,6 +19,7 @@ import (
 
 // AddStoredGroups gives the engine every group whose log is stored here.
 func (r *Registry) AddStoredGroups(engine *multiraft.Engine) error {
+	r.engine = engine
 	groups := r.dir.Log.Groups()
 	constructors := make([]constructor, len(groups))
 	overlapped := overlap.Calls[StateMachine]{

@@ -7,6 +7,8 @@
 //	registry.go      Registry, and the interfaces that a machine may implement
 //	groupconfig.go   the configuration with which the engine runs a replica
 //	create.go        calling the constructor, and admitting its machine
+//	disk.go          opening and releasing the machines whose directories the node owns
+//	diskmachine.go   such a machine as the engine sees it
 //	foreignstate.go  which state the node has written, and so may erase
 //	initialstate.go  comparing the states with which the replicas began
 //	shared.go        one machine for several groups
@@ -16,8 +18,10 @@
 package machines
 
 import (
+	"context"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 
 	"flotilla/internal/host/config"
 	"flotilla/internal/host/datadir"
@@ -59,6 +63,8 @@ type (
 
 // Env is what a Registry needs from its node, besides the data directory.
 type Env struct {
+	// Lifetime ends when the node begins to close.
+	Lifetime context.Context
 	// AlertLog is the same as Logger, or the default logger if the program has set none.
 	Logger, AlertLog *slog.Logger
 	Guard            *guard.Guard
@@ -79,6 +85,14 @@ type Registry struct {
 	env Env
 	// restores records from which snapshot each machine was last restored.
 	restores *machinestate.RestoreNotes
+	// engine is set by AddStoredGroups, before there is any machine.
+	engine *multiraft.Engine
+
+	// directories are those of the machines of Config.DiskKinds, and disks has their *diskSlot by
+	// group. No such machine is opened once isClosed is set.
+	directories machinestate.Directories
+	disks       sync.Map
+	isClosed    atomic.Bool
 
 	// types has the types of the machines created so far.
 	types sync.Map
@@ -99,7 +113,7 @@ func Open(dir *datadir.Dir, env Env) (*Registry, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &Registry{dir: dir, env: env, restores: restores}
+	r := &Registry{dir: dir, env: env, restores: restores, directories: machinestate.DirectoriesIn(dir.Config.Dir)}
 	initialSizeService.Serve(env.Calls, r.serveInitialSize)
 	return r, nil
 }
@@ -118,8 +132,14 @@ func (r *Registry) SizedGroups(yield func(wire.GroupID) bool) {
 	r.sized.Range(func(id, _ any) bool { return yield(id.(wire.GroupID)) })
 }
 
-// Forget records that group id no longer has a machine on this node.
+// Forget is called when the replica of group id has been removed from this node.
+//
+// It also erases a directory that the engine has had no machine for: that of an import which has
+// failed, or of a kind that is no longer one of Config.DiskKinds.
 func (r *Registry) Forget(id wire.GroupID) {
 	r.users.Remove(id)
 	r.sized.Delete(id)
+	if err := r.eraseDirectory(id); err != nil {
+		r.env.Logger.Warn("the files of a former replica cannot be removed", "group", id, "error", err)
+	}
 }

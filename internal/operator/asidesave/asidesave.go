@@ -196,6 +196,11 @@ func notesOnFiles(contents *kept.Contents) (notes []string) {
 			notes = append(notes, f.Path+" of that folder is a damaged log, and may have later writes: --files copies it")
 		}
 	}
+	isMachineFile := func(f kept.File) bool { return f.Bytes > 0 && kept.IsMachineFile(f.Path) }
+	if slices.ContainsFunc(contents.Files, isMachineFile) {
+		notes = append(notes, "the directories of a program's own state machines are not in the archive: "+
+			"--files copies them, and package salvage reads that copy")
+	}
 	return notes
 }
 

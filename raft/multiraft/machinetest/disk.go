@@ -98,12 +98,12 @@ type sized interface{ StateSize() int64 }
 // Close, and closing its result must leave the state alone.
 func checkStateSize(t *checkRun) {
 	m, reference := t.newMachine(nil), t.newMachine(nil)
-	if _, named := reflect.TypeOf(m).MethodByName("StateSize"); !named {
+	if _, named := reflect.TypeOf(m).MethodByName("StateSize"); !named && !t.inDirectory {
 		return
 	}
 	_, isSized := m.(sized)
 	_, durable := m.(interface{ Applied() wire.Index })
-	if !isSized || !durable {
+	if !t.inDirectory && (!isSized || !durable) {
 		t.Fatalf("StateSize has no effect unless it is StateSize() int64, and the machine has Applied too")
 	}
 	if t.Reopen == nil || t.Crash == nil {
@@ -117,6 +117,9 @@ func checkStateSize(t *checkRun) {
 		t.apply(reference, cmds)
 		state := t.stateOf(reference)
 		wantSize := func(m multiraft.Snapshotter, when string) {
+			if t.inDirectory {
+				return
+			}
 			if size := m.(sized).StateSize(); size < 0 || (size == 0 && !bytes.Equal(state, empty)) {
 				t.Fatalf("%s: StateSize is %d for a state whose snapshot has %d bytes", when, size, len(state))
 			}

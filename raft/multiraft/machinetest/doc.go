@@ -25,4 +25,6 @@
 //		New:     func(testing.TB) flotilla.Snapshotter { return newInventory() },
 //		Command: func(rng *rand.Rand) []byte { return someOrder(rng) },
 //	})
+//
+// For a flotilla.DiskMachine, [InDirectory] supplies all but the commands.
 package machinetest

@@ -38,6 +38,10 @@ type Harness struct {
 	// Crash is like Reopen, but opens what a crash at this moment would leave on disk. m stays in
 	// use. Leave it nil for a machine in memory. A machine with StateSize needs both.
 	Crash func(t testing.TB, m multiraft.Snapshotter) (multiraft.Snapshotter, wire.Index)
+
+	// inDirectory says that InDirectory has made the Harness. The node measures such a machine, and
+	// treats it as one with StateSize.
+	inDirectory bool
 }
 
 // Run checks that the machines of h obey the contracts of multiraft.StateMachine and

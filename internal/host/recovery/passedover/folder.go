@@ -51,6 +51,13 @@ func (k *Keeper) makeFolder(why aside.Reason, view *catalog.View, replicas []hol
 				links = append(links, aside.File{Path: path})
 			}
 		}
+		if h.directory == linkDirectory {
+			files, err := k.directoryFiles(h.Group)
+			if err != nil {
+				return aside.Folder{}, err
+			}
+			links = append(links, files...)
+		}
 		if h.line != "" {
 			list.WriteString(h.line + "\n")
 		}
@@ -70,6 +77,11 @@ func (k *Keeper) makeFolder(why aside.Reason, view *catalog.View, replicas []hol
 		for _, path := range copies {
 			if err := k.copyFile(path, folder); err != nil {
 				return fmt.Errorf("copy %s: %w", path, err)
+			}
+		}
+		for i := range replicas {
+			if err := k.addDirectory(folder, &replicas[i]); err != nil {
+				return fmt.Errorf("the directory of group %d: %w", replicas[i].Group, err)
 			}
 		}
 		if err := catalog.WriteCopy(filepath.Join(folder, "catalog.db"), view); err != nil {

@@ -9,15 +9,17 @@
 //	log/          a new log with copies of their entries, and links to the damaged files of the old
 //	snap/         links to their snapshots
 //	keyspaces/    links to their files, or copies of those that stay in use
+//	machines/     copies of the directories of their DiskMachines, or links to a stray's files
 //	passed-over   one line for each replica, by which a repeated recovery knows that it is kept
 //
 // Sweeper makes the same kind of folder for files that the node's catalog cannot account for.
 //
 // # Files
 //
-//	keeper.go  Keeper: which replicas need a folder
-//	folder.go  filling the folder
-//	strays.go  Sweeper: what becomes of the files that no replica uses
+//	keeper.go     Keeper: which replicas need a folder
+//	folder.go     filling the folder
+//	directory.go  the directory of a DiskMachine
+//	strays.go     Sweeper: what becomes of the files that no replica uses
 package passedover
 
 import (
@@ -87,11 +89,20 @@ type Keeper struct {
 	log  Log
 	view func() *catalog.View
 	turn chan struct{}
+	// machines is set by Beside.
+	machines Machines
 }
 
 // New returns the Keeper of the data directory dir.
 func New(life context.Context, dir string, log Log, view func() *catalog.View) *Keeper {
 	return &Keeper{life: life, dir: dir, log: log, view: view, turn: make(chan struct{}, 1)}
+}
+
+// Beside lets k pause the node's machines, and returns k. Keep needs that for any replica with a
+// directory.
+func (k *Keeper) Beside(machines Machines) *Keeper {
+	k.machines = machines
+	return k
 }
 
 // Outcome is the result of Keep.
@@ -111,12 +122,17 @@ type holding struct {
 	hasLog bool
 	// files are the names in keyspaceDir.
 	files []string
+	// directory is noDirectory unless a DiskMachine may have left a state.
+	directory directoryUse
 	// snapshots are the paths of its snapshots, relative to the data directory.
 	snapshots []string
 	// line identifies the replica's state in the file listName. It is empty for a stray, which
 	// leaves its place and so is never met again.
 	line string
 }
+
+// hasState reports whether h has a keyspace's file or a machine's directory.
+func (h *holding) hasState() bool { return len(h.files) > 0 || h.directory != noDirectory }
 
 // Keep makes one folder for those of replicas that have data which no folder has yet. An error
 // means that it cannot tell which those are.
@@ -156,6 +172,10 @@ func (k *Keeper) Keep(ctx context.Context, replicas []Replica) (out Outcome, _ e
 	}
 
 	folder, err := k.makeFolder(aside.Recovery, view, taken)
+	if slices.ContainsFunc(taken, func(h holding) bool { return h.directory == copyDirectory }) {
+		// The recovery's next step needs those replicas in service.
+		k.machines.AwaitResumed(ctx, out.Kept)
+	}
 	if err != nil {
 		return Outcome{Failed: slices.Concat(out.Failed, out.Kept), Err: err}, nil
 	}
@@ -167,7 +187,8 @@ func (k *Keeper) Keep(ctx context.Context, replicas []Replica) (out Outcome, _ e
 var ErrOwnFiles = errors.New("the state is only in the files of the program's own state machine")
 
 // needsOwnFiles reports whether the state of h is only in files of an embedder's machine. The node
-// cannot read those while the replica is out of service. Its snapshots reach the index reach.
+// cannot read those while the replica is out of service. Its snapshots reach the index reach. A
+// DiskMachine has no record of ownership, and so never counts.
 func (k *Keeper) needsOwnFiles(view *catalog.View, h *holding, reach wire.Index) bool {
 	logIsIntact := h.hasLog && h.log.Err == nil
 	if logIsIntact && h.Fate == Overwritten {
@@ -198,7 +219,11 @@ func (k *Keeper) unkept(view *catalog.View, replicas []Replica) (due []holding, 
 		} else {
 			h.log, h.hasLog = k.log.State(r.Group)
 		}
-		if len(h.files) == 0 && h.log.Last == 0 && h.log.Err == nil {
+		if r.Fate != Continues && k.directories().HasState(r.Group) {
+			// Even a replica that ends may run again, if the recovery is not finished.
+			h.directory = copyDirectory
+		}
+		if !h.hasState() && h.log.Last == 0 && h.log.Err == nil {
 			continue
 		}
 

@@ -73,7 +73,11 @@ func (s *Sweeper) SweepAll() (moved []wire.GroupID, _ error) {
 	if err != nil {
 		return nil, err
 	}
-	ids := slices.AppendSeq(s.Snapshots.Groups(), maps.Keys(files))
+	withDirectory, err := s.sweepUnusedDirectories()
+	if err != nil {
+		return nil, err
+	}
+	ids := slices.AppendSeq(slices.Concat(s.Snapshots.Groups(), withDirectory), maps.Keys(files))
 	slices.Sort(ids)
 
 	view := s.Keeper.view()
@@ -95,7 +99,7 @@ func (s *Sweeper) SweepAll() (moved []wire.GroupID, _ error) {
 			s.removeOutdated(&h)
 		}
 	}
-	if err := s.keepOnce(view, ahead); err != nil {
+	if err := s.keepOnce(view, ahead, s.FileIndex); err != nil {
 		return nil, err
 	}
 	return moved, s.setAside(view, strays)
@@ -163,6 +167,9 @@ func (s *Sweeper) FilesOf(id wire.GroupID) (names []string) {
 func (s *Sweeper) holdingOf(id wire.GroupID, files []string) holding {
 	h := holding{Group: id, Fate: Ends, files: files}
 	h.log, h.hasLog = s.Keeper.log.State(id)
+	if s.Keeper.directories().HasState(id) {
+		h.directory = linkDirectory
+	}
 	return h
 }
 
@@ -190,12 +197,16 @@ func (s *Sweeper) judge(view *catalog.View, h *holding) verdict {
 	switch {
 	case g.Deleted:
 		return deleted
-	case h.hasLog && !isNamed && len(h.files) > 0 && h.Group < view.Recovery().FirstFree && !isImported:
+	case h.hasLog && !isNamed && h.hasState() && h.Group < view.Recovery().FirstFree && !isImported:
 		return stray // a recovery has skipped its id, so no catalog will ever name it
 	case h.hasLog && len(h.files) > 0 && h.log.Err == nil && s.FileIndex(h.Group) > max(h.log.Last, snapshot.Index):
 		return aheadOfLog
 	case h.hasLog:
 		return stays // a catalog that lacks the group is behind its own log, and will catch up
+	case h.directory != noDirectory:
+		// A replica that is removed erases its directory before its log, so this one has lost its
+		// log. Only its machine could tell whether the catalog accounts for the state.
+		return stray
 	case len(h.files) == 0 && (isImported || !hasSnapshot):
 		return stays // an import stores its snapshot before its log
 	case !isNamed:
@@ -233,7 +244,8 @@ func (s *Sweeper) setAside(view *catalog.View, strays []holding) error {
 }
 
 // keepOnce makes one folder for those files among ahead that no folder has from an earlier start.
-func (s *Sweeper) keepOnce(view *catalog.View, ahead []holding) error {
+// indexOf returns the last entry that a group's files have applied.
+func (s *Sweeper) keepOnce(view *catalog.View, ahead []holding, indexOf func(wire.GroupID) wire.Index) error {
 	if len(ahead) == 0 {
 		return nil
 	}
@@ -244,7 +256,7 @@ func (s *Sweeper) keepOnce(view *catalog.View, ahead []holding) error {
 	var due []holding
 	for _, h := range ahead {
 		h.hasLog = false // it adds nothing to the file
-		h.line = fmt.Sprintf("group %d file %d last %d", h.Group, s.FileIndex(h.Group), h.log.Last)
+		h.line = fmt.Sprintf("group %d file %d last %d", h.Group, indexOf(h.Group), h.log.Last)
 		if !kept[h.line] {
 			due = append(due, h)
 		}
@@ -261,7 +273,7 @@ func (s *Sweeper) keep(view *catalog.View, held []holding) error {
 	for _, h := range held {
 		ids = append(ids, h.Group)
 	}
-	folder, err := s.makeFolder(view, held)
+	folder, err := s.makeFolder(aside.Stray, view, held)
 	if err != nil {
 		return fmt.Errorf("the files of the groups %v are newer than the catalog, and cannot be set aside: %w", ids, err)
 	}
@@ -269,7 +281,7 @@ func (s *Sweeper) keep(view *catalog.View, held []holding) error {
 	return nil
 }
 
-func (s *Sweeper) makeFolder(view *catalog.View, held []holding) (aside.Folder, error) {
+func (s *Sweeper) makeFolder(why aside.Reason, view *catalog.View, held []holding) (aside.Folder, error) {
 	snapshots, err := snapshotstream.ListDir(s.Keeper.dir)
 	if err != nil {
 		return aside.Folder{}, err
@@ -279,7 +291,7 @@ func (s *Sweeper) makeFolder(view *catalog.View, held []holding) (aside.Folder, 
 			return aside.Folder{}, err
 		}
 	}
-	return s.Keeper.makeFolder(aside.Stray, view, held)
+	return s.Keeper.makeFolder(why, view, held)
 }
 
 // removeStray removes all that the node has of a group. The log goes first, because one without
@@ -294,12 +306,16 @@ func (s *Sweeper) removeStray(h *holding) error {
 	return s.removeFiles(h)
 }
 
-// removeFiles durably removes a keyspace's files, and the snapshots that no log continues.
+// removeFiles durably removes a keyspace's files or a machine's directory, and the snapshots that
+// no log continues.
 func (s *Sweeper) removeFiles(h *holding) error {
 	if !h.hasLog {
 		if err := s.Snapshots.Drop(h.Group); err != nil {
 			return err
 		}
+	}
+	if err := s.Keeper.directories().Erase(h.Group); err != nil {
+		return err
 	}
 	if len(h.files) == 0 {
 		return nil

@@ -28,11 +28,13 @@ const (
 	Recovery Reason = "recovery"
 	// Stray means that the node's catalog could not account for these files.
 	Stray Reason = "stray"
+	// Damaged means that a state machine has found its directory corrupt.
+	Damaged Reason = "damaged"
 )
 
 // TakesNodesLog reports whether such a folder gets the log that all groups of the node have shared.
 // The others get only single replicas.
-func (r Reason) TakesNodesLog() bool { return r != Recovery && r != Stray }
+func (r Reason) TakesNodesLog() bool { return r != Recovery && r != Stray && r != Damaged }
 
 // Record says why and when a folder was made. It only informs the operator: nothing is kept or
 // removed because of it.

@@ -9,11 +9,14 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"flotilla/catalog"
 	"flotilla/internal/host/replica/aside"
 	"flotilla/internal/host/replica/hashcheck"
+	"flotilla/internal/host/replica/machinestate"
+	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/logstore"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
@@ -75,6 +78,12 @@ func IsDamagedLog(relative string) bool {
 	return path.Dir(relative) == "log" && path.Ext(relative) == ".kept"
 }
 
+// IsMachineFile reports whether a path within a folder is that of a DiskMachine's file, which only
+// the embedding program can read.
+func IsMachineFile(relative string) bool {
+	return strings.HasPrefix(relative, machinestate.DirectoriesFolder+"/")
+}
+
 // inspect finds the groups that have data in a folder. It goes by the files and not by the folder's
 // catalog, which may be missing, and also lists groups that the node had no replica of.
 func inspect(made aside.Folder) *contents {
@@ -88,7 +97,7 @@ func inspect(made aside.Folder) *contents {
 		held[s.Group] = heldGroup{id: s.Group}
 	}
 	walkErr := walk(folder, "", 0, func(relative string, info fs.FileInfo) {
-		c.bytes += spaceOf(info)
+		c.bytes += fileutil.SpaceOf(info)
 		// A recovery writes a new log with only its groups, and adds the damaged files of the
 		// node's.
 		if IsDamagedLog(relative) || (path.Dir(relative) == "log" && made.Why.TakesNodesLog()) {
@@ -100,7 +109,14 @@ func inspect(made aside.Folder) *contents {
 			held[id] = heldGroup{id: id, hasKeyspaceFile: held[id].hasKeyspaceFile}
 		}
 	})
-	c.problem = cmp.Or(walkErr, logErr, snapshotErr)
+	directories := machinestate.DirectoriesIn(folder)
+	withDirectory, directoryErr := directories.Groups()
+	for _, id := range withDirectory {
+		if directories.HasState(id) {
+			held[id] = heldGroup{id: id, hasKeyspaceFile: held[id].hasKeyspaceFile}
+		}
+	}
+	c.problem = cmp.Or(walkErr, logErr, snapshotErr, directoryErr)
 
 	for _, id := range logged {
 		held[id] = heldGroup{id: id, hasKeyspaceFile: held[id].hasKeyspaceFile, hasCommands: true}

@@ -11,11 +11,11 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
-	"syscall"
 
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/host/replica/aside"
 	"flotilla/internal/host/replica/hashcheck"
+	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/wire"
 )
 
@@ -107,7 +107,7 @@ func IsSingleFile(relative string) bool {
 
 // fileEntry describes a single file. groups has the number of its group, if its name tells that.
 func fileEntry(kind, dir string, info fs.FileInfo, groups []string) entry {
-	c := &contents{bytes: spaceOf(info)}
+	c := &contents{bytes: fileutil.SpaceOf(info)}
 	for _, number := range groups {
 		if id, ok := parseGroup(number); ok {
 			c.groups = append(c.groups, heldGroup{id: id, hasKeyspaceFile: kind == ops.AsideForeign})
@@ -121,18 +121,9 @@ func parseGroup(number string) (wire.GroupID, bool) {
 	return wire.GroupID(id), err == nil && id <= wire.MaxNumber
 }
 
-// spaceOf returns the disk space that a file takes. The files of a log are sparse, so their lengths
-// would overstate it.
-func spaceOf(info fs.FileInfo) int64 {
-	const blockBytes = 512
-	if stat, ok := info.Sys().(*syscall.Stat_t); ok && stat.Blocks > 0 {
-		return min(info.Size(), stat.Blocks*blockBytes)
-	}
-	return info.Size()
-}
-
-// maxDepth ends the walk through a loop of symbolic links. A data directory is far less deep.
-const maxDepth = 8
+// maxDepth ends the walk through a loop of symbolic links. It leaves room for the subdirectories of
+// a DiskMachine.
+const maxDepth = 16
 
 // walk calls visit for the file root, or for each file below it, with a path that is relative to
 // root. It follows symbolic links, by which a folder refers to its parts on other mounts.
@@ -163,7 +154,7 @@ func walk(root, relative string, depth int, visit func(relative string, info fs.
 func FolderBytes(dataDir string) (bytes int64) {
 	folders, _ := aside.List(dataDir)
 	for _, folder := range folders {
-		_ = walk(folder.Path, "", 0, func(_ string, info fs.FileInfo) { bytes += spaceOf(info) })
+		_ = walk(folder.Path, "", 0, func(_ string, info fs.FileInfo) { bytes += fileutil.SpaceOf(info) })
 	}
 	return bytes
 }

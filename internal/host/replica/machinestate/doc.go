@@ -1,4 +1,7 @@
-// Package machinestate keeps three records about an embedder's machines.
+// Package machinestate keeps the directories of an embedder's machines, and three records about
+// those machines.
+//
+// [Directories] are where the machines of Config.DiskKinds keep their state.
 //
 // [Ownership] says which state flotilla has written, and so may erase. A node that rejoins sets
 // that record aside with its logs, so the states that its machines have kept are copied before they

@@ -31,7 +31,7 @@ type Ownership struct{ dir string }
 
 // OwnershipIn returns the Ownership of the node with that data directory. Its own directory is
 // created only when it is first written to.
-func OwnershipIn(dataDir string) Ownership { return Ownership{filepath.Join(dataDir, "machines")} }
+func OwnershipIn(dataDir string) Ownership { return Ownership{filepath.Join(dataDir, Folder)} }
 
 func (o Ownership) path(id wire.GroupID) string {
 	return filepath.Join(o.dir, strconv.FormatUint(uint64(id), 10))

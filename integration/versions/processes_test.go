@@ -31,14 +31,15 @@ type program struct {
 	knows int
 }
 
-func buildCurrent(t *testing.T) string {
+// buildCurrent builds the command in a folder below this one.
+func buildCurrent(t *testing.T, folder string) string {
 	bin := filepath.Join(t.TempDir(), "current")
-	check(t, testenv.BuildPackage("flotilla/integration/versions/program", bin))
+	check(t, testenv.BuildPackage("flotilla/integration/versions/"+folder, bin))
 	return bin
 }
 
-// buildReleased builds today's package program inside the source of the release.
-func buildReleased(t *testing.T) string {
+// buildReleased builds today's form of that command inside the source of the release.
+func buildReleased(t *testing.T, folder string) string {
 	source := t.TempDir()
 	run := func(name string, args ...string) {
 		t.Helper()
@@ -54,7 +55,7 @@ func buildReleased(t *testing.T) string {
 	// The release's go.mod may name an older Go than this folder is written in.
 	language := "-gcflags=flotilla/integration/versions/...=-lang=" + version.Lang(runtime.Version())
 	// With -trimpath, Go's build cache has the release from the last run.
-	run("go", "build", "-C", here, "-trimpath", "-buildvcs=false", language, "-o", bin, "./program")
+	run("go", "build", "-C", here, "-trimpath", "-buildvcs=false", language, "-o", bin, "./"+folder)
 	return bin
 }
 

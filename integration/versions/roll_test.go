@@ -101,8 +101,8 @@ func (c *processes) saveAround(name string, between func()) (path string) {
 }
 
 func TestProcessesRollFromAReleaseToVersion2(t *testing.T) {
-	released := program{buildReleased(t), 1}
-	current := buildCurrent(t)
+	released := program{buildReleased(t, "program"), 1}
+	current := buildCurrent(t, "program")
 	for name, flags := range map[string][]string{"in memory": nil, "on disk": {"-disk"}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -202,7 +202,7 @@ func wantSameState(c *processes, w *writers) string {
 // A program that declares no version gets no protection. But the nodes whose only group has stopped
 // must not say that they are ready.
 func TestUndeclaredCommandMakesOldFollowersUnready(t *testing.T) {
-	bin := buildCurrent(t)
+	bin := buildCurrent(t, "program")
 	c := newProcesses(t, testbed.TempDir(t, "", "versions"), "-undeclared")
 	c.found(program{bin, 2}, program{bin, 1}, program{bin, 1})
 	c.await(1, "x/lead")

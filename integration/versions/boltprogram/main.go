@@ -16,6 +16,8 @@ import (
 	"syscall"
 	"time"
 
+	"go.etcd.io/bbolt"
+
 	"flotilla"
 	"flotilla/examples/boltcounter"
 )
@@ -46,6 +48,14 @@ func run(ctx context.Context) (err error) {
 	}
 	defer func() { err = errors.Join(err, store.Close()) }()
 
+	oldFile := ""
+	if *id == 1 {
+		oldFile = dataDir + ".old"
+		if err := makeOldFile(oldFile); err != nil {
+			return err
+		}
+	}
+
 	cfg := store.Config()
 	cfg.NodeID, cfg.Listen = flotilla.NodeID(*id), addr(*id)
 	cfg.Dir, cfg.CADir = dataDir, filepath.Join(*dir, "ca")
@@ -58,7 +68,7 @@ func run(ctx context.Context) (err error) {
 	}
 
 	httpFailed := make(chan error, 1)
-	go func() { httpFailed <- http.ListenAndServe(cfg.Listen, routes(node)) }()
+	go func() { httpFailed <- http.ListenAndServe(cfg.Listen, routes(node, oldFile)) }()
 	select {
 	case err = <-httpFailed:
 	case <-node.Failed():
@@ -70,8 +80,22 @@ func run(ctx context.Context) (err error) {
 	return errors.Join(err, node.Close(closing))
 }
 
+// makeOldFile makes the file of an earlier program without counters, from which one node founds
+// the group.
+func makeOldFile(path string) error {
+	db, err := bbolt.Open(path, 0o600, nil)
+	if err != nil {
+		return err
+	}
+	err = db.Update(func(tx *bbolt.Tx) error {
+		_, err := tx.CreateBucketIfNotExists([]byte("counters"))
+		return err
+	})
+	return errors.Join(err, db.Close())
+}
+
 // routes returns the handler for the test's requests. Each takes its argument from the query.
-func routes(node *flotilla.Host) http.Handler {
+func routes(node *flotilla.Host, oldFile string) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/livez", func(http.ResponseWriter, *http.Request) {})
 	route := func(path string, f func(ctx context.Context, g *flotilla.Group, arg string) (any, error)) {
@@ -79,7 +103,7 @@ func routes(node *flotilla.Host) http.Handler {
 			ctx, cancel := context.WithTimeout(r.Context(), 15*time.Second)
 			defer cancel()
 			var answer any
-			g, err := boltcounter.Group(ctx, node, "")
+			g, err := boltcounter.Group(ctx, node, oldFile)
 			if err == nil {
 				answer, err = f(ctx, g, r.URL.RawQuery)
 			}

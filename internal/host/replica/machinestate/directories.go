@@ -100,16 +100,19 @@ func (d Directories) Create(id wire.GroupID) error {
 // It also makes the path to the machine's files durable. A machine syncs its files, but may not
 // think of the directory's entries, and the log will be compacted in reliance on them.
 func (d Directories) MarkUsed(id wire.GroupID) error {
+	if d.IsUnused(id) {
+		folder := filepath.Dir(d.dir)
+		for _, dir := range []string{d.Path(id), folder, filepath.Dir(folder)} {
+			if err := fileutil.SyncDir(dir); err != nil {
+				return err
+			}
+		}
+	}
 	if err := os.Remove(d.Path(id) + unusedSuffix); err != nil && !isAbsent(err) {
 		return err
 	}
-	folder := filepath.Dir(d.dir)
-	for _, dir := range []string{d.Path(id), d.dir, folder, filepath.Dir(folder)} {
-		if err := fileutil.SyncDir(dir); err != nil {
-			return err
-		}
-	}
-	return nil
+	// An earlier process may have removed the mark, and ended before this sync.
+	return fileutil.SyncDir(d.dir)
 }
 
 // Erase removes the group's directory, if there is one. It renames the directory first, so that no

@@ -45,8 +45,8 @@ type directory struct {
 	// reverted says that the directory is known to be an older copy of a node's directory, or a
 	// clone of one.
 	reverted bool
-	// diverged are the groups whose state here has differed from a majority. hasForeignMachines says
-	// that the machines' directories belong to another data directory.
+	// diverged are the groups whose state here has differed from a majority. hasForeignMachines
+	// says that the machines' directories belong to another data directory.
 	diverged           []wire.GroupID
 	hasForeignMachines bool
 }

@@ -55,12 +55,13 @@ func TestDirectoryThatNoLogAccountsForIsSetAside(t *testing.T) {
 func TestReplicaWaitsUntilAnOlderCatalogKnowsItsKind(t *testing.T) {
 	run(t, func(t *testing.T, c *cluster) {
 		c.change = func(_ flotilla.NodeID, cfg *flotilla.Config) {
-			cfg.DiskKinds[""] = flotilla.DiskKind{Open: func(id flotilla.GroupID, dir string) (flotilla.DiskMachine, error) {
+			open := func(id flotilla.GroupID, dir string) (flotilla.DiskMachine, error) {
 				if id != 1 {
 					t.Errorf("group %d gets a machine of the default kind", id)
 				}
 				return c.Open(id, dir)
-			}}
+			}
+			cfg.DiskKinds[""] = flotilla.DiskKind{Open: open}
 		}
 		c.start(1)
 		time.Sleep(time.Second)

@@ -32,7 +32,9 @@ func TestValidateChecksEachKind(t *testing.T) {
 			cfg: flotilla.Config{NewMachine: create, Vet: vet, Kinds: kinds{"a": {New: create}}},
 		},
 		"only the Vet of a disk kind": {
-			cfg: flotilla.Config{NewMachine: create, MachineVersion: 1, DiskKinds: diskKinds{"a": {Open: open, Vet: vet}}},
+			cfg: flotilla.Config{
+				NewMachine: create, MachineVersion: 1, DiskKinds: diskKinds{"a": {Open: open, Vet: vet}},
+			},
 		},
 		"two default Vets": {
 			flotilla.Config{Vet: vet, DiskKinds: diskKinds{"": {Open: open, Vet: vet}}}, "not both",
@@ -43,7 +45,9 @@ func TestValidateChecksEachKind(t *testing.T) {
 		"no default machine": {flotilla.Config{DiskKinds: diskKinds{"a": {Open: open}}}, "no state machines"},
 		"no Open":            {flotilla.Config{DiskKinds: diskKinds{"": {}}}, "needs Open"},
 		"one name twice": {
-			flotilla.Config{NewMachine: create, Kinds: kinds{"a": {New: create}}, DiskKinds: diskKinds{"a": {Open: open}}},
+			flotilla.Config{
+				NewMachine: create, Kinds: kinds{"a": {New: create}}, DiskKinds: diskKinds{"a": {Open: open}},
+			},
 			"in both",
 		},
 	} {
@@ -66,7 +70,8 @@ func TestVetGuardsADiskKind(t *testing.T) {
 		}
 		c.start(1)
 		for group, want := range map[flotilla.GroupID]string{1: "the default", c.createGroup(): "the kind"} {
-			if _, err := c.Node(1).Group(group).ProposeWait(c.ctx(), []byte("x")); !strings.Contains(fmt.Sprint(err), want) {
+			_, err := c.Node(1).Group(group).ProposeWait(c.ctx(), []byte("x"))
+			if !strings.Contains(fmt.Sprint(err), want) {
 				t.Errorf("group %d: got %v, want a refusal by %s", group, err, want)
 			}
 		}

@@ -108,10 +108,11 @@ func TestReplicaThatMovesAwayIsErasedAfterItsSnapshotIsClosed(t *testing.T) {
 func TestFailedImportLeavesNoDirectory(t *testing.T) {
 	run(t, func(t *testing.T, c *cluster) {
 		c.change = func(_ flotilla.NodeID, cfg *flotilla.Config) {
-			cfg.DiskKinds[kind] = flotilla.DiskKind{Open: func(id flotilla.GroupID, dir string) (flotilla.DiskMachine, error) {
+			open := func(id flotilla.GroupID, dir string) (flotilla.DiskMachine, error) {
 				m, err := c.Open(id, dir)
 				return rejecting{m}, err
-			}}
+			}
+			cfg.DiskKinds[kind] = flotilla.DiskKind{Open: open}
 		}
 		c.start(1)
 		_, err := c.Node(1).Admin().FoundGroup(c.ctx(), kind, func(w io.Writer) error {

@@ -42,7 +42,10 @@ func (c *testCluster) play(knows uint32) (constructed *int) {
 		versions.Declare(cfg, knows)
 		cfg.Kinds = map[string]flotilla.Kind{
 			markedKind: {New: cfg.NewMachine, Vet: cfg.Vet},
-			plainKind:  {New: func(flotilla.GroupID) flotilla.StateMachine { return &versions.Counter{Knows: 2} }},
+			plainKind: {
+				New: func(flotilla.GroupID) flotilla.StateMachine { return &versions.Counter{Knows: 2} },
+				Vet: func([]byte) error { return nil },
+			},
 		}
 	}
 	return constructed
@@ -419,7 +422,7 @@ func (c *testCluster) addKind(kind string, declared map[string]uint32) {
 	before := c.change
 	c.change = func(cfg *flotilla.Config) {
 		before(cfg)
-		cfg.Kinds[kind] = flotilla.Kind{New: cfg.NewMachine}
+		cfg.Kinds[kind] = flotilla.Kind{New: cfg.NewMachine, Vet: cfg.Vet}
 		cfg.KindVersions = declared
 	}
 }

@@ -62,6 +62,7 @@ func (s *View) validateShared() error {
 		validTokens(s.Tokens),
 		validImports(s),
 		validNames(s),
+		validPlainNames(s),
 		validAccess(s),
 		validZonesAndSettings(s),
 		validSwaps(s),
@@ -96,7 +97,7 @@ func (b *Birth) view() View {
 			s.Groups[i] = s.Groups[i].Founded()
 		}
 	}
-	s.Names = namesOf(s.Groups)
+	s.buildIndexes()
 	s.UsesKeyspaces = len(s.Names) > 0
 	return s
 }
@@ -240,6 +241,7 @@ func (g *Group) isEmpty() bool {
 	}
 	return g.Kind == "" &&
 		g.Name == "" &&
+		g.PlainName == "" &&
 		g.Leader == wire.NoNode &&
 		len(g.Voters)+len(g.Learners)+len(g.Since)+len(g.Lost)+len(g.Left) == 0 &&
 		isEmptyMembership(&g.Origin) &&
@@ -287,7 +289,7 @@ func validWanted(g *Group) error {
 }
 
 // validRouting checks that every shard goes to a data group: a group of the table that is not group
-// 0, is not deleted, and is no keyspace. Only keyspaces have names.
+// 0, is not deleted, and is no keyspace. Only keyspaces have a Name.
 func validRouting(s *View) error {
 	if s.Routing.Version == 0 || s.Routing.Version > wire.MaxNumber {
 		return fmt.Errorf("routing version %d", s.Routing.Version)

@@ -23,11 +23,16 @@ type CreateGroup struct {
 	Leader           wire.NodeID
 	// Name makes the group a keyspace. Versions without keyspaces cannot read such a command.
 	Name string `max:"name" record:",optional"`
-	// At becomes Tenure.NextSince of the keyspace that had the name, from upgrade level 9 on.
+	// At becomes Tenure.NextSince of the keyspace that had the name, from upgrade level 9 on. For a
+	// named group it becomes Group.NamedAt.
 	At int64 `record:",optional"`
 	// Provenance is that of a new tenant. If Name is reserved against it, the outcome is
 	// RefusedReserved.
 	Provenance Provenance `record:",optional"`
+	// PlainName makes the group a named group, and Replication is then its own number of voters, or
+	// 0. Both need upgrade level 11.
+	PlainName   string `max:"plain name" record:",optional"`
+	Replication uint64 `max:"members" record:",optional"`
 }
 
 // DeleteGroup replaces a data group or an import by a tombstone. It is refused while shards are
@@ -106,6 +111,9 @@ func (c CreateGroup) apply(s *pendingView, _ wire.Term) Result {
 	if holder, taken := s.NameHolder(c.Name); taken {
 		return Result{RefusedName, uint64(holder)}
 	}
+	if holder, taken := s.NamedGroup(c.PlainName); taken {
+		return Result{RefusedName, uint64(holder)}
+	}
 	if s.refusesName(c.Name, c.Provenance) {
 		return Result{RefusedReserved, 0}
 	}
@@ -126,12 +134,20 @@ func (c CreateGroup) apply(s *pendingView, _ wire.Term) Result {
 	if r, ok := s.checkPlacement(&g); !ok {
 		return r
 	}
+	if c.PlainName != "" {
+		g.PlainName, g.NamedAt = c.PlainName, c.At
+		g.Wishes.Replication = c.Replication
+	}
+	if s.validPlainName(&g) != nil || g.Wishes.Replication != c.Replication {
+		return Result{RefusedInvalid, uint64(id)}
+	}
 
 	if i, found := s.searchGroup(id); found {
 		old := &s.Groups[i]
 		// The id is taken. A repetition of the command that created the group is harmless. It is
 		// recognized by the same kind, name and first membership (Origin).
-		if !old.Deleted && old.Kind == g.Kind && old.Name == g.Name && old.Origin.Equal(&g.Origin) {
+		sameName := old.Name == g.Name && old.PlainName == g.PlainName
+		if !old.Deleted && old.Kind == g.Kind && sameName && old.Origin.Equal(&g.Origin) {
 			return Result{Unchanged, uint64(id)}
 		}
 		return Result{RefusedInvalid, uint64(id)}
@@ -256,8 +272,9 @@ type Claim struct {
 	Group    wire.GroupID
 }
 
-// AssignShards moves shards to data groups other than keyspaces. If IfVersion is not 0, the command
-// is refused unless the routing still has that version. Result.Value is the routing's version.
+// AssignShards moves shards to data groups other than keyspaces and named groups. If IfVersion is
+// not 0, the command is refused unless the routing still has that version. Result.Value is the
+// routing's version.
 type AssignShards struct {
 	Claims    []Claim `max:"claims"`
 	IfVersion uint64
@@ -276,7 +293,7 @@ func (c AssignShards) apply(s *pendingView, _ wire.Term) Result {
 		if !found || assignment.Group == wire.MetadataGroup || s.Groups[i].Deleted {
 			return Result{RefusedUnknown, uint64(assignment.Group)}
 		}
-		if g, _ := s.FindGroup(assignment.Group); g.Name != "" {
+		if g, _ := s.FindGroup(assignment.Group); g.Name != "" || g.PlainName != "" {
 			return Result{RefusedInvalid, uint64(assignment.Group)}
 		}
 		if assignment.From >= assignment.To || assignment.To > wire.Shards {

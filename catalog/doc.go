@@ -47,6 +47,7 @@
 //	fragile.go             groups that cannot outlast one lost disk
 //	recovery.go            a lost majority of group 0
 //	keyspace.go            names; import.go: imports
+//	named.go               the names of a program's own groups; nameindex.go: finding a name
 //	swap.go                replacing a keyspace by its successor
 //	policy.go              giving a successor its tenant, access and settings with its name
 //	setaside.go            freeing a keyspace's name, and keeping its data

@@ -9,7 +9,7 @@ import (
 )
 
 // KeyspaceKind is the kind of a group that is a keyspace. A group's kind names its state machine.
-// Only a group of this kind can have a name.
+// Only a group of this kind can have a Name.
 const KeyspaceKind = "keyspace"
 
 // Keyspace is an entry in View.Names, the index that maps the name of each keyspace to its group.
@@ -30,13 +30,7 @@ func CheckKeyspaceName(name string) error {
 
 // Keyspace returns the id of the group of the keyspace with that name, and whether there is one. It
 // does not find a keyspace that is still being imported.
-func (s *View) Keyspace(name string) (wire.GroupID, bool) {
-	i, found := s.searchName(name)
-	if !found {
-		return 0, false
-	}
-	return s.Names[i].Group, true
-}
+func (s *View) Keyspace(name string) (wire.GroupID, bool) { return findName(s.Names, name) }
 
 // NameOf returns the name of group id, or "" if that group is not a keyspace.
 func (s *View) NameOf(id wire.GroupID) string {
@@ -80,12 +74,6 @@ func (s *View) AwaitsVoters(g *Group) bool {
 	return uint64(len(g.Members.Voters)) <= min(s.ReplicationOf(g), eligible)/2
 }
 
-func (s *View) searchName(name string) (int, bool) {
-	return slices.BinarySearchFunc(s.Names, name, func(k Keyspace, name string) int {
-		return strings.Compare(k.Name, name)
-	})
-}
-
 // namesOf builds the index View.Names from a table of groups.
 func namesOf(groups []Group) (names []Keyspace) {
 	for i := range groups {
@@ -93,7 +81,7 @@ func namesOf(groups []Group) (names []Keyspace) {
 			names = append(names, Keyspace{g.Name, g.ID})
 		}
 	}
-	slices.SortFunc(names, func(a, b Keyspace) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(names, compareNames)
 	return names
 }
 
@@ -109,17 +97,10 @@ func (s *pendingView) indexName(g *Group) {
 	if !s.ownsNames {
 		s.Names, s.ownsNames = slices.Clone(s.Names), true
 	}
-	if i, found := s.searchName(old.Name); found {
-		s.Names = slices.Delete(s.Names, i, i+1)
-	}
-
-	i, _ := s.searchName(g.Name)
+	s.Names = withoutName(s.Names, old.Name)
 	if g.Name != "" {
-		s.Names = slices.Insert(s.Names, i, Keyspace{g.Name, g.ID})
+		s.Names = withName(s.Names, g.Name, g.ID)
 		s.UsesKeyspaces = true
-	}
-	if len(s.Names) == 0 {
-		s.Names = nil
 	}
 }
 

@@ -21,6 +21,8 @@ const (
 	maxKind = 64
 	// maxName bounds the name of a keyspace, which is a DNS label.
 	maxName = 63
+	// maxPlainName bounds the name of a named group. It has room for a prefix and three UUIDs.
+	maxPlainName = 128
 	// maxUsedID bounds View.Spent. All group ids below View.Spent have been used. It leaves ample
 	// room for further ids.
 	maxUsedID = 1 << 62
@@ -142,6 +144,7 @@ var codec = record.Codec{Limits: record.Limits{
 	"version":     maxVersion,
 	"kind":        maxKind,
 	"name":        maxName,
+	"plain name":  maxPlainName,
 	"spent":       maxUsedID,
 	"nodes":       maxNodes,
 	"members":     wire.MaxMembers,

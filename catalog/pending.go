@@ -37,6 +37,7 @@ func (s *pendingView) ownGroups() {
 // putGroup adds g, or replaces the group with its id. It also raises the topology's version.
 func (s *pendingView) putGroup(g Group) {
 	s.indexName(&g)
+	s.indexPlainName(&g)
 	// Spreading marks an imported keyspace that has yet to reach a majority of its voters.
 	// AwaitsVoters is false once it has, which clears the mark.
 	g.Spreading = s.AwaitsVoters(&g)
@@ -134,6 +135,8 @@ func (g *Group) equal(o *Group) bool {
 		g.Lineage == o.Lineage &&
 		equalLists(g.CopyOf, o.CopyOf) &&
 		g.UntracedAt == o.UntracedAt &&
+		g.PlainName == o.PlainName &&
+		g.NamedAt == o.NamedAt &&
 		slices.EqualFunc(g.Followers, o.Followers, Follower.equal)
 }
 

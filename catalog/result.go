@@ -33,7 +33,7 @@ const (
 	RefusedInvalid Outcome = 8
 	// RefusedQuorum: too few voters of the group would be left.
 	RefusedQuorum Outcome = 9
-	// RefusedName: another keyspace or import has the name already. Result.Value is its id.
+	// RefusedName: another group or import has the name already. Result.Value is its id.
 	RefusedName Outcome = 10
 	// RefusedSkipped: the group id must not be used. When group 0 is recovered from a lost quorum,
 	// it skips a range of ids, because the lost nodes may have used them. Result.Value is the first

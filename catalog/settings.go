@@ -172,8 +172,9 @@ func CheckZone(zone string) error {
 	return nil
 }
 
-// SetWishes is the command that replaces the settings of group 0 or of a keyspace. Was has the
-// settings that the proposer saw. If they have changed since, the outcome is RefusedVersion.
+// SetWishes is the command that replaces the settings of group 0, a keyspace or a named group. Was
+// has the settings that the proposer saw. If they have changed since, the outcome is
+// RefusedVersion.
 type SetWishes struct {
 	ID          wire.GroupID
 	Was, Wishes Wishes
@@ -260,13 +261,13 @@ func (s *View) validZone(n Node) error {
 	return CheckZone(n.Zone)
 }
 
-// validGroupSettings checks g.Wishes. Only group 0 and keyspaces (the groups with a name) have
-// settings, and only from upgrade level 3 on (s.Upgraded). Some settings apply only to group 0, and
-// some only to keyspaces.
+// validGroupSettings checks g.Wishes. Group 0 and keyspaces (the groups with a Name) have settings,
+// from upgrade level 3 on (s.Upgraded). Some settings apply only to group 0, and some only to
+// keyspaces. A named group may have its own replication, and no other group has any setting.
 func (s *View) validGroupSettings(g *Group) error {
 	w, clusterWide := &g.Wishes, g.ID == wire.MetadataGroup
 	switch {
-	case w.IsZero():
+	case w.IsZero(), g.PlainName != "" && w.Equal(Wishes{Replication: w.Replication}):
 		return nil
 	case !s.Upgraded || (!clusterWide && g.Name == ""):
 		return fmt.Errorf("group %d has settings, but is neither group 0 nor a keyspace of an upgraded cluster", g.ID)

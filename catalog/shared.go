@@ -56,7 +56,7 @@ func ReadShared(b []byte) (View, error) {
 	for _, key := range s.sharedKeys() {
 		s.readRecord(r, key)
 	}
-	s.Names = namesOf(s.Groups)
+	s.buildIndexes()
 	if err := r.Done(); err != nil {
 		return s, fmt.Errorf("shared state of a catalog: %w", err)
 	}
@@ -117,6 +117,6 @@ func (c *Catalog) Refound(id Identity, shared *View) error {
 	if s.Epoch == 0 {
 		return fmt.Errorf("refound catalog: no epoch")
 	}
-	s.Names = namesOf(s.Groups)
+	s.buildIndexes()
 	return c.storeFirstView("refound catalog", s)
 }

@@ -96,7 +96,7 @@ func decodeRecords(r records) (*View, error) {
 			return nil, &CorruptionError{Key: key, Reason: "it cannot be understood", Cause: err}
 		}
 	}
-	s.Names = namesOf(s.Groups)
+	s.buildIndexes()
 	s.setLevelByFormat(s.Format)
 	return s, nil
 }

@@ -167,6 +167,8 @@ type View struct {
 	Spent wire.GroupID
 	// Names is an index of the keyspaces, sorted by name. It is derived from Groups.
 	Names []Keyspace
+	// PlainNames is the index of the named groups. It is derived from Groups too.
+	PlainNames NameIndex
 	// Epoch is the applied epoch. EpochTerm is the last term of group 0 that has raised it.
 	Epoch     epoch.Epoch
 	EpochTerm wire.Term

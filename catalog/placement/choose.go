@@ -41,8 +41,11 @@ func (c *Chooser) Conditions() Conditions { return c.conditions }
 // Next returns the command that creates one more group, whose state machine is of the given kind.
 // It adds the group's voters and leader to the counts of their nodes, so that later calls take them
 // into account.
-func (c *Chooser) Next(kind string) catalog.CreateGroup {
-	g := c.p.newPlannedGroup(&catalog.Group{})
+func (c *Chooser) Next(kind string) catalog.CreateGroup { return c.NextOfSize(kind, 0) }
+
+// NextOfSize is like Next, for a group that has its own replication. 0 stands for the cluster's.
+func (c *Chooser) NextOfSize(kind string, replication uint64) catalog.CreateGroup {
+	g := c.p.newPlannedGroup(&catalog.Group{Wishes: catalog.Wishes{Replication: replication}})
 	g.voters = c.p.chooseVoters(&g)
 	if s := c.p.bestLeader(&g); s != nil {
 		g.leader = s.id

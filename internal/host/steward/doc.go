@@ -34,6 +34,7 @@
 //
 //	admin.go               Admin; nodes, placement and join tokens
 //	create.go, delete.go   groups; import.go, found.go: groups from an existing state
+//	named.go               creating, listing and deleting named groups
 //	missing.go             what a restore has not brought back
 //	followers.go           recording the clusters that copy keyspaces of this one
 //	standby.go             the declaration of a standby, and the access that it copies

@@ -51,6 +51,7 @@ func (c *Client) trySurvey(ctx context.Context, own *Status) Status {
 		p := c.peer(addr)
 		if cn := p.connected(); cn != nil && cn.node == own.Node {
 			if whole, err := c.statusAt(ctx, p, protocol.KindSurvey); err == nil {
+				c.addGroupNames(ctx, p, whole)
 				return *whole
 			}
 		}

@@ -53,6 +53,7 @@
 //	connect.go       the lines to paste with which a client reaches a keyspace
 //	diagnosis.go     diagnosing and compacting a keyspace
 //	bundle.go        the node's part of a debug bundle
+//	groupnames.go    listing the names of the named groups
 //	origins.go       listing whose data each keyspace has
 //	aside.go         listing, saving and discarding what nodes have set aside
 //

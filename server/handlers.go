@@ -112,6 +112,7 @@ var handlers = byRow(
 		return q.Keyspace, ""
 	}),
 	command(ops.ListOrigins, listOrigins, nil),
+	command(ops.ListGroupNames, listGroupNames, nil),
 	command(ops.SetAside, setKeyspaceAside, func(q ops.KeyspaceRequest) (keyspace, target string) {
 		return q.Keyspace, ""
 	}),

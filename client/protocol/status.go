@@ -93,6 +93,8 @@ type GroupStatus struct {
 	LeaderText string `json:"leader_text,omitzero" record:"-"`
 	// Keyspace is the group's name if it is a keyspace. Normalize takes it from Status.Keyspaces.
 	Keyspace string `json:"keyspace,omitzero" record:"-"`
+	// Name is the name of a named group. Only a survey has it.
+	Name string `json:"name,omitzero" record:"-"`
 	// State is GroupOK or says what is wrong.
 	State string `json:"state,omitzero" record:"-"`
 	// VotersDue is the number of working voters that the group should have. Short is the number by

@@ -108,6 +108,10 @@ var crossingReads = []crossingRead{
 		isListed := func(o ops.Origin) bool { return o.Name == k.name && o.Tenant == w.view().TenantOf(k.group) }
 		return slices.ContainsFunc(all.Keyspaces, isListed), k.exists(), err
 	}},
+	{ops.ListGroupNames.Op, func(w *crossing, c *client.Client, k *tenant) (any, any, error) {
+		names, err := ops.AllGroupNames(w.ctx(), c)
+		return names[k.group], "", err // a keyspace is no named group
+	}},
 	{ops.ShowLastSettings.Op, func(w *crossing, c *client.Client, _ *tenant) (any, any, error) {
 		b := w.view().Backup()
 		last, err := ops.ShowLastSettings.Call(w.ctx(), c, ops.BackupPlace{URL: b.To, Endpoint: b.Endpoint})

@@ -21,6 +21,7 @@
 //	aside.go           `flotilla aside`
 //	reservation.go     `flotilla keyspace reuse`, and the check of a name before a restore
 //	origins.go         whose data each keyspace has, for a deletion and a purge
+//	groupnames.go      the names of the named groups, for a status
 //	setaside.go        `flotilla keyspace set-aside`
 //	connect.go         how a client reaches a keyspace
 //	diagnosis.go       explaining and compacting a keyspace

@@ -241,14 +241,17 @@ func diskCells(n client.NodeStatus) (used, free string) {
 // groupTable lists the groups. self is the node that has answered. A dash marks a value that no
 // replica has reported.
 func groupTable(sh *shell.Shell, self wire.NodeID, groups []client.GroupStatus) *shell.Table {
-	named := sh.Terminal && slices.ContainsFunc(groups, func(g client.GroupStatus) bool { return g.Keyspace != "" })
+	hasKeyspaces := sh.Terminal && slices.ContainsFunc(groups, func(g client.GroupStatus) bool { return g.Keyspace != "" })
+	// A name may contain spaces, so its column comes last.
+	hasNames := slices.ContainsFunc(groups, func(g client.GroupStatus) bool { return g.Name != "" })
 	headings := shell.Columns(
 		sh.Terminal,
 		[]string{"group", "leader", "term", "commit", "applied", "voters", "learners", "moving to"},
 		"lag",
 		"state",
 	)
-	t := shell.NewTable(shell.Columns(named, headings, "keyspace")...)
+	headings = shell.Columns(hasKeyspaces, headings, "keyspace")
+	t := shell.NewTable(shell.Columns(hasNames, headings, "name")...)
 	for _, g := range groups {
 		leader := "none"
 		if g.Leader != 0 {
@@ -281,7 +284,8 @@ func groupTable(sh *shell.Shell, self wire.NodeID, groups []client.GroupStatus) 
 			shell.FormatList(lags(g)),
 			state,
 		)
-		t.Row(shell.Columns[any](named, cells, shell.OrDash(g.Keyspace))...)
+		cells = shell.Columns[any](hasKeyspaces, cells, shell.OrDash(g.Keyspace))
+		t.Row(shell.Columns[any](hasNames, cells, shell.OrDash(g.Name))...)
 	}
 	return t
 }

@@ -14,6 +14,14 @@ import (
 	"flotilla/raft/wire"
 )
 
+func TestGroupTableShowsNames(t *testing.T) {
+	var out bytes.Buffer
+	must(t, groupTable(&shell.Shell{}, 1, []client.GroupStatus{{ID: 1}, {ID: 2, Name: "orders/17"}}).Print(&out))
+	if !regexp.MustCompile(`(?i) name\n1 .* -\n2 .* orders/17\n`).Match(out.Bytes()) {
+		t.Errorf("no column of names in\n%s", out.String())
+	}
+}
+
 // If the answering node has no replica of a group, the table shows a dash for what is unknown. If
 // it has one, the table shows the figures as they are, even zeros and no leader.
 func TestGroupTableDistinguishesUnknownFromZero(t *testing.T) {

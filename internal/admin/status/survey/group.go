@@ -75,6 +75,8 @@ func (m *merger) collectReports(id wire.GroupID) (combined replicaReports) {
 // is nil or lacks the group.
 func (m *merger) mergeGroup(g *protocol.GroupStatus) {
 	combined, own := m.collectReports(g.ID), groupIn(m.answering, g.ID)
+	entry, _ := m.catalog.PeekGroup(g.ID)
+	g.Name = entry.PlainName
 	g.Term, g.Commit, g.Applied = combined.term, combined.commit, 0
 	if combined.furthest != nil {
 		g.Voters = combined.furthest.Voters
@@ -82,7 +84,6 @@ func (m *merger) mergeGroup(g *protocol.GroupStatus) {
 		g.Applied = combined.furthest.Applied
 	} else if len(g.Voters) == 0 && combined.someOutOfService {
 		// A replica whose log cannot be read does not know its members, so go by the catalog.
-		entry, _ := m.catalog.FindGroup(g.ID)
 		g.Voters, g.Learners = entry.Members.Voters, entry.Members.Learners
 	}
 

@@ -60,6 +60,8 @@ func TestEveryFieldOfAGroupIsCompared(t *testing.T) {
 		[]uint64{1},
 		1,
 		[]Follower{{Life: 1}},
+		"plain",
+		1,
 	})
 	for i := range full.NumField() {
 		var g Group

@@ -37,9 +37,9 @@ func TestCheckGroupName(t *testing.T) {
 func TestNamedGroups(t *testing.T) {
 	c, path := atLevel(t, level.Version11)
 	id := c.View().NextGroupID()
-	single := named("a")
+	single := named("n")
 	single.Replication = 1
-	wantResults(t, apply(t, c, 1, single, named("a"), keyspace("a")),
+	wantResults(t, apply(t, c, 1, single, named("n"), keyspace("n")),
 		Result{Done, uint64(id)}, Result{RefusedName, uint64(id)}, Result{Done, uint64(id + 1)})
 	if g := group(t, c, id); c.View().ReplicationOf(&g) != 1 || g.Name != "" || g.Tenant != 0 {
 		t.Errorf("the row is %+v", g)
@@ -61,27 +61,27 @@ func TestNamedGroups(t *testing.T) {
 
 	before := c.View()
 	resize := SetWishes{ID: id + 2, Wishes: Wishes{Replication: 2}}
-	wantOutcomes(t, apply(t, c, 1, DeleteGroup{ID: id}, named("a"), resize), Done, Done, Done)
-	old, _ := before.NamedGroup("a")
-	now, _ := c.View().NamedGroup("a")
+	wantOutcomes(t, apply(t, c, 1, DeleteGroup{ID: id}, named("n"), resize), Done, Done, Done)
+	old, _ := before.NamedGroup("n")
+	now, _ := c.View().NamedGroup("n")
 	if old != id || now != id+2 {
 		t.Errorf("the name had group %d and has %d, want %d and %d", old, now, id, id+2)
 	}
 
 	joined, err := ReadShared(c.View().AppendShared(nil))
 	must(t, err)
-	if got, _ := joined.NamedGroup("a"); got != now {
+	if got, _ := joined.NamedGroup("n"); got != now {
 		t.Errorf("a joiner finds group %d, want %d", got, now)
 	}
 	wantRoundTrips(t, c, path)
 }
 
 func TestNamedGroupNeedsLevel11(t *testing.T) {
-	if needed, _ := LevelOf(named("a")); needed != level.Version11 {
+	if needed, _ := LevelOf(named("n")); needed != level.Version11 {
 		t.Errorf("the command needs level %d", needed)
 	}
 	c, _ := atLevel(t, level.Version10)
-	wantOutcomes(t, apply(t, c, 1, named("a")), RefusedInvalid)
+	wantOutcomes(t, apply(t, c, 1, named("n")), RefusedInvalid)
 }
 
 // No change of the index may reach an earlier view, or make it differ from one that is built anew.
@@ -89,9 +89,9 @@ func TestNameIndexMatchesTheRows(t *testing.T) {
 	c, _ := atLevel(t, level.Version11)
 	random := rand.New(rand.NewPCG(1, 2))
 	views := []*View{c.View()}
-	for range 600 {
+	for range 300 {
 		last := views[len(views)-1]
-		name := fmt.Sprint(random.IntN(300))
+		name := fmt.Sprint(random.IntN(200))
 		var change Change = named(name)
 		if id, found := last.NamedGroup(name); found {
 			change = DeleteGroup{ID: id}

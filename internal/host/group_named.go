@@ -69,7 +69,7 @@ func (g *Group) Name() string {
 }
 
 // findNamed looks name up in this node's catalog. It does not find a group whose replica here is
-// closed. A replica hears of a deletion before the catalog does, even while group 0 is out of reach.
+// closed, because a replica hears of a deletion before the catalog does.
 func (h *Host) findNamed(name string) (GroupID, bool) {
 	id, found := h.View().NamedGroup(name)
 	return id, found && !h.isClosedHere(id)

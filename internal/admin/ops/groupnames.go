@@ -40,9 +40,9 @@ type GroupName struct {
 // AllGroupNames calls ListGroupNames until it has all names.
 func AllGroupNames(ctx context.Context, c Sender) (map[wire.GroupID]string, error) {
 	names := map[wire.GroupID]string{}
-	var q GroupNamesRequest
+	op, q := ListGroupNames, GroupNamesRequest{}
 	for {
-		page, err := ListGroupNames.Call(ctx, c, q)
+		page, err := op.Call(ctx, c, q)
 		if err != nil {
 			return nil, err
 		}

@@ -1,6 +1,7 @@
 // Package clustertest runs a cluster of your state machines inside one test, so that the test can
-// stop, kill and restart nodes and cut the network between them. The nodes are real, with their
-// logs in the test's temporary directory. Only the network is simulated.
+// stop, kill and restart nodes, cut the network between them, wipe their disks, and back up and
+// restore the cluster. The nodes are real, with their logs in the test's temporary directory. Only
+// the network is simulated.
 //
 // So it also works under testing/synctest, where waiting for an election takes no time:
 //
@@ -13,10 +14,10 @@
 package clustertest
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
+	"os"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -42,10 +43,17 @@ type Cluster struct {
 	dir     string
 	network *quictest.Network
 	// founders has the addresses of the nodes that bootstrapped the cluster. Later nodes join it.
+	// A restored cluster has no founders.
 	founders map[flotilla.NodeID]string
 	// size counts all nodes, also those that are stopped. Their ids are 1 to size.
 	size    flotilla.NodeID
 	running map[flotilla.NodeID]*flotilla.Host
+	// wiped has the nodes that have not run since Wipe, and joining those of them that Restart has
+	// started and that wait for their admission.
+	wiped   map[flotilla.NodeID]bool
+	joining map[flotilla.NodeID]*opening
+	// backups counts the archives that Backup has written.
+	backups int
 	// cut has both directions of each link that Partition has cut.
 	cut map[link]bool
 }
@@ -80,10 +88,15 @@ func StartEach(t testing.TB, n int, config func(flotilla.NodeID) flotilla.Config
 		size:     flotilla.NodeID(n),
 		founders: map[flotilla.NodeID]string{},
 		running:  map[flotilla.NodeID]*flotilla.Host{},
+		wiped:    map[flotilla.NodeID]bool{},
+		joining:  map[flotilla.NodeID]*opening{},
 		cut:      map[link]bool{},
 	}
 	t.Cleanup(func() {
 		defer c.network.Close()
+		for id := range c.joining {
+			c.cancelJoin(id)
+		}
 		for id, node := range c.running {
 			if err := node.Kill(); err != nil {
 				t.Errorf("end node %d: %v", id, err)
@@ -93,43 +106,23 @@ func StartEach(t testing.TB, n int, config func(flotilla.NodeID) flotilla.Config
 	for id := range c.size {
 		c.founders[id+1] = addr(id + 1)
 	}
+	c.openAll()
+	return c
+}
 
+// openAll starts all nodes, and waits until they are ready.
+func (c *Cluster) openAll() {
+	c.t.Helper()
 	for id := range c.size {
 		c.open(id + 1)
 	}
 	for id := range c.size {
 		c.WaitReady(id + 1)
 	}
-	return c
 }
 
 // addr is where node id listens on the simulated network.
 func addr(id flotilla.NodeID) string { return fmt.Sprintf("127.0.%d.%d:7400", id>>8, id&0xff) }
-
-func (c *Cluster) open(id flotilla.NodeID) {
-	c.t.Helper()
-	cfg := c.config(id)
-	cfg.NodeID, cfg.Dir, cfg.CADir = id, c.Dir(id), filepath.Join(c.dir, "ca")
-	cfg.Listen, cfg.Conn = addr(id), c.network.Listen(c.t, addr(id))
-	if c.founders[id] != "" {
-		cfg.InitialCluster = c.founders
-		// A test's network has no earlier cluster.
-		cfg.FoundingWait = cmp.Or(cfg.FoundingWait, -1)
-	} else {
-		for other := range c.size {
-			cfg.Join = append(cfg.Join, addr(other+1))
-		}
-	}
-	if cfg.Logger != nil {
-		cfg.Logger = cfg.Logger.With("node", id)
-	}
-
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
-	defer cancel()
-	node, err := flotilla.Open(ctx, cfg)
-	c.check("start", id, err)
-	c.running[id] = node
-}
 
 func (c *Cluster) check(what string, id flotilla.NodeID, err error) {
 	c.t.Helper()
@@ -138,17 +131,29 @@ func (c *Cluster) check(what string, id flotilla.NodeID, err error) {
 	}
 }
 
-// Node returns a running node. A Restart replaces the Host, so call Node again after it.
+// Node returns a running node. A Restart replaces the Host, so call Node again after it. If the
+// node was wiped and is still joining, Node waits for its admission.
 func (c *Cluster) Node(id flotilla.NodeID) *flotilla.Host {
 	c.t.Helper()
+	if o := c.joining[id]; o != nil {
+		c.finishOpen(id, o)
+	}
 	if c.running[id] == nil {
 		c.t.Fatalf("node %d does not run", id)
 	}
 	return c.running[id]
 }
 
-// Running returns the ids of the nodes that run, sorted.
-func (c *Cluster) Running() []flotilla.NodeID { return slices.Sorted(maps.Keys(c.running)) }
+// Running returns the ids of the nodes that run, sorted. It omits a node for which Node would wait.
+func (c *Cluster) Running() []flotilla.NodeID {
+	c.t.Helper()
+	for id, o := range c.joining {
+		if o.isDone() {
+			c.finishOpen(id, o)
+		}
+	}
+	return slices.Sorted(maps.Keys(c.running))
+}
 
 // Dir returns a node's data directory.
 func (c *Cluster) Dir(id flotilla.NodeID) string {
@@ -200,6 +205,9 @@ func (c *Cluster) Stop(id flotilla.NodeID) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
+	if c.cancelJoin(id) {
+		return
+	}
 	node := c.Node(id)
 	delete(c.running, id)
 	c.check("stop", id, node.Close(ctx))
@@ -208,9 +216,39 @@ func (c *Cluster) Stop(id flotilla.NodeID) {
 // Kill stops a node as kill -9 would. The others notice after an election timeout.
 func (c *Cluster) Kill(id flotilla.NodeID) {
 	c.t.Helper()
+	if c.cancelJoin(id) {
+		return
+	}
 	node := c.Node(id)
 	delete(c.running, id)
 	c.check("kill", id, node.Kill())
+}
+
+// Wipe kills a node if it runs, and removes its data directory, as if its disk were lost. Files that
+// a machine keeps elsewhere stay.
+//
+// After a Restart the node joins the cluster again, and gets new replicas. But if a group has no
+// majority without the wiped disks, the node waits until the test gives them up at a node that has
+// its data. Host.Health lists it there as waiting.
+func (c *Cluster) Wipe(id flotilla.NodeID) {
+	c.t.Helper()
+	c.checkExists(id)
+	if c.isStarted(id) {
+		c.Kill(id)
+	}
+	c.check("wipe", id, os.RemoveAll(c.Dir(id)))
+	c.wiped[id] = true
+}
+
+func (c *Cluster) checkExists(id flotilla.NodeID) {
+	c.t.Helper()
+	if id < 1 || id > c.size {
+		c.t.Fatalf("the cluster has no node %d", id)
+	}
+}
+
+func (c *Cluster) isStarted(id flotilla.NodeID) bool {
+	return c.running[id] != nil || c.joining[id] != nil
 }
 
 // Restart starts a node from its directory, with new state machines. If the node runs, it is
@@ -218,10 +256,8 @@ func (c *Cluster) Kill(id flotilla.NodeID) {
 // WaitReady for that.
 func (c *Cluster) Restart(id flotilla.NodeID) {
 	c.t.Helper()
-	if id < 1 || id > c.size {
-		c.t.Fatalf("the cluster has no node %d", id)
-	}
-	if c.running[id] != nil {
+	c.checkExists(id)
+	if c.isStarted(id) {
 		c.Stop(id)
 	}
 	c.open(id)

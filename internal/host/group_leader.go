@@ -61,26 +61,6 @@ func (g *Group) leaderElsewhere(ctx context.Context) (NodeID, error) {
 	})
 }
 
-// WhileLeader calls work each time that this node becomes the group's leader.
-func (g *Group) WhileLeader(ctx context.Context, work func(ctx context.Context)) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	// End ctx also when the node closes (host.ctx) or fails (host.failCtx).
-	defer context.AfterFunc(g.host.ctx, cancel)()
-	defer context.AfterFunc(g.host.failCtx, cancel)()
-	if g.host.WaitFloor(ctx) != nil {
-		return
-	}
-	served := Term(0) // the last term for which work was called
-	for ctx.Err() == nil {
-		if term := g.ledTerm(); term > served {
-			served = term
-			g.workDuring(ctx, term, work)
-		}
-		g.awaitStatus(ctx, func() bool { return g.ledTerm() > served })
-	}
-}
-
 // LimitLeaders restricts the voters to which this node hands the group's leadership, when it
 // balances the leaders among the nodes or moves them to their preferred zones.
 func (g *Group) LimitLeaders(allowed []NodeID) {
@@ -128,21 +108,9 @@ func (g *Group) ledTerm() Term {
 	return s.Term
 }
 
-// workDuring calls work with a context that ends when this node no longer leads in term.
-func (g *Group) workDuring(ctx context.Context, term Term, work func(context.Context)) {
-	ctx, cancel := context.WithCancel(ctx)
-	var watcher sync.WaitGroup
-	defer watcher.Wait()
-	defer cancel()
-	watcher.Go(func() {
-		defer cancel()
-		g.awaitStatus(ctx, func() bool { return g.ledTerm() != term })
-	})
-	work(ctx)
-}
-
 // awaitStatus blocks until reached returns true, ctx ends, or the node closes. reached may depend
-// only on those fields of the local replica's status that a multiraft.Feed tracks.
+// only on the group's row in the catalog, and on those fields of the local replica's status that a
+// multiraft.Feed tracks.
 func (g *Group) awaitStatus(ctx context.Context, reached func() bool) {
 	for !reached() {
 		changed, _ := g.host.statusWaiters.LoadOrStore(g.id, make(chan struct{}))
@@ -159,9 +127,13 @@ func (g *Group) awaitStatus(ctx context.Context, reached func() bool) {
 	}
 }
 
-// wakeStatusWaiters wakes the callers of awaitStatus whose replica has changed, until the
+// wakeStatusWaiters wakes the callers of awaitStatus whose replica or row has changed, until the
 // node closes.
 func (h *Host) wakeStatusWaiters() {
+	var rows sync.WaitGroup
+	defer rows.Wait()
+	rows.Go(h.wakeRowWaiters)
+
 	feed := h.engine.Follow()
 	defer feed.Close()
 	for {
@@ -171,9 +143,40 @@ func (h *Host) wakeStatusWaiters() {
 			return
 		}
 		for _, id := range feed.Take() {
-			if changed, awaited := h.statusWaiters.LoadAndDelete(id); awaited {
-				close(changed.(chan struct{}))
+			h.wakeWaitersOf(id)
+		}
+	}
+}
+
+// wakeRowWaiters is the part of wakeStatusWaiters that follows the catalog. It compares two views
+// only if somebody waits, since that takes time with many groups.
+func (h *Host) wakeRowWaiters() {
+	last := new(catalog.View)
+	for view := range h.Topology(h.ctx) {
+		if h.hasStatusWaiters() {
+			for row := range view.ChangedSince(last) {
+				h.wakeWaitersOf(row.ID)
+			}
+			// A sweep may have removed a row that neither view has.
+			if view.Spent != last.Spent {
+				for id := range h.statusWaiters.Range {
+					h.wakeWaitersOf(id.(GroupID))
+				}
 			}
 		}
+		last = view
+	}
+}
+
+func (h *Host) hasStatusWaiters() bool {
+	for range h.statusWaiters.Range {
+		return true
+	}
+	return false
+}
+
+func (h *Host) wakeWaitersOf(id GroupID) {
+	if changed, awaited := h.statusWaiters.LoadAndDelete(id); awaited {
+		close(changed.(chan struct{}))
 	}
 }

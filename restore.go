@@ -15,9 +15,14 @@ import (
 // it at each node with the same Archive, Nodes, Epoch, BumpTime and certificate authority in cfg.
 // Then Open each node without InitialCluster.
 //
-// The new cluster has the saved contents, its own id and a higher epoch than the saved one. Its
-// keyspaces and groups of kv go on from higher revisions. For those, a cluster of several nodes
-// needs BumpTime.
+// The new cluster has the saved contents, its own id and a higher epoch than the saved one. It also
+// skips the numbers that the old cluster may have used after the save:
+//   - Keyspaces and groups of kv go on from higher revisions.
+//   - The log of each data group other than a keyspace begins at a higher index. So its readers get
+//     ErrCompacted for an old position, and its machine's Restore gets that higher index.
+//   - The cluster picks higher ids for new groups. Admin.EnsureGroup still takes the lower ones.
+//
+// These numbers are derived from BumpTime, which a cluster of several nodes therefore needs.
 func Restore(ctx context.Context, cfg RestoreConfig) (Restored, error) {
 	if err := fileutil.MakeAbs(&cfg.Archive, &cfg.Dir, &cfg.TLSDir, &cfg.CADir); err != nil {
 		return Restored{}, err
@@ -54,13 +59,12 @@ type RestoreConfig struct {
 	// Epoch is the new cluster's initial epoch. It is part of the cluster's id, so it must be the
 	// same at each node. Default: the archive's plus a large margin.
 	Epoch Epoch
-	// BumpTime is a time after the old cluster has stopped. The revisions of keyspaces and of kv go
-	// on from a number that is derived from it, so that none of the old cluster's is used again.
+	// BumpTime is a time after the old cluster has stopped. Revisions, log indexes and group ids
+	// go on from numbers that are derived from it, so that none of the old cluster's is used again.
 	// Take a new time for each restore.
 	//
 	// It is part of the cluster's id, so it must be the same at each node. For a cluster of one
-	// node, the default is the present time. Several nodes need it if the archive has a keyspace or
-	// a group of kv.
+	// node, the default is the present time. Several nodes need it.
 	BumpTime time.Time
 	// Progress, if not nil, is called periodically with the number of bytes read so far and the
 	// archive's total.

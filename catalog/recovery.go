@@ -23,7 +23,7 @@ import (
 //   - It records a Fork, which says where the two histories have parted.
 //
 // If there has never been a recovery, all fields are zero except perhaps Gone, which ShutOut
-// also sets.
+// also sets, and Forks, to which a restore also adds.
 type Recovery struct {
 	// Index is the log index of the Recover command that began the last recovery. A recovery that
 	// is interrupted and repeated has more than one such command.
@@ -35,14 +35,14 @@ type Recovery struct {
 	// Gone are the lost nodes of all recoveries, sorted. Every node refuses them, even if one comes
 	// back with a disk that is newer than the recovery.
 	Gone []wire.NodeID
-	// Forks has one element for each Recover command, oldest first.
+	// Forks has one element for each Recover command and each restore, oldest first.
 	Forks []Fork
 }
 
 // Fork says where the history of the lost nodes may differ from that of the survivors.
 type Fork struct {
-	// Epoch is the epoch of the recovery. It is 0 if the recovery was in a cluster from which this
-	// cluster was restored.
+	// Epoch is the epoch of the recovery. It is 0 for a restore of the whole cluster, and for a
+	// recovery in a cluster from which this cluster was restored.
 	Epoch epoch.Epoch `max:"number"`
 	// Shared is the last index of group 0 that is certain to be in both histories.
 	Shared wire.Index
@@ -60,14 +60,16 @@ func (r *Recovery) equal(o *Recovery) bool {
 		slices.Equal(r.Forks, o.Forks)
 }
 
-// skippedByRecovery reports whether id is in a range that a recovery has skipped. That does not
-// prove that there is no such group, because one may have been created with that explicit id before
-// the recovery.
-func (s *View) skippedByRecovery(id wire.GroupID) bool {
-	return slices.ContainsFunc(s.Recovery().Forks, func(f Fork) bool {
-		return f.FirstSkipped <= id && id < f.FirstFree
-	})
+// skippedByRecovery reports whether id is in a range that a recovery or a restore has skipped. That
+// does not prove that there is no such group, because one may have been created with that explicit
+// id.
+func (s *View) skippedByRecovery(id wire.GroupID) bool { return anySkips(s.Recovery().Forks, id) }
+
+func anySkips(forks []Fork, id wire.GroupID) bool {
+	return slices.ContainsFunc(forks, func(f Fork) bool { return f.skips(id) })
 }
+
+func (f Fork) skips(id wire.GroupID) bool { return f.FirstSkipped <= id && id < f.FirstFree }
 
 // Recovery returns the record of the recoveries.
 func (s *View) Recovery() Recovery {

@@ -72,7 +72,7 @@ func TestRecover(t *testing.T) {
 	}
 
 	v.Spent = v.NextGroupID()
-	v.Groups = slices.DeleteFunc(v.Groups, func(g Group) bool { return v.collectable(&g) })
+	v.Groups = slices.DeleteFunc(v.Groups, func(g Group) bool { return collectable(&g, v.Recovery().Forks) })
 	for id, deleted := range map[wire.GroupID]bool{
 		2:           false,
 		7:           false,

@@ -18,7 +18,8 @@ import (
 // View.Spent that has no row belongs to a deleted group. There are two exceptions:
 //   - An import that is under way has no row yet. Its id is reserved in View.Imports.
 //   - A recovery of group 0 skips a range of ids, which the lost nodes may have given out. Nothing
-//     is known about an id in that range that has no row (View.skippedByRecovery).
+//     is known about an id in that range that has no row (View.skippedByRecovery). A restore of
+//     the whole cluster skips a range too (restoredids.go).
 //
 // All replicas must sweep alike, and versions before 0.6 sweep only in a cluster that has had a
 // keyspace (View.UsesKeyspaces). So any other cluster sweeps only from upgrade level 6 on.
@@ -41,9 +42,9 @@ func (s *View) Swept(id wire.GroupID) bool {
 }
 
 // collectable reports whether g is a tombstone that a sweep may remove. A tombstone among the ids
-// that a recovery has skipped must stay, because there an id without a row counts as unknown and
-// not as deleted.
-func (s *View) collectable(g *Group) bool { return g.Deleted && !s.skippedByRecovery(g.ID) }
+// that forks skip must stay, because there an id without a row counts as unknown and not as
+// deleted.
+func collectable(g *Group, forks []Fork) bool { return g.Deleted && !anySkips(forks, g.ID) }
 
 // sweeps reports whether the cluster garbage-collects tombstones at all.
 func (s *View) sweeps() bool { return s.UsesKeyspaces || s.Level() >= level.Version06 }
@@ -57,8 +58,9 @@ func (s *View) RoomForGroups() int { return s.freeRows() + s.collectableRows() }
 func (s *View) collectableRows() (n int) {
 	if s.sweeps() {
 		below, _ := s.searchGroup(s.NextGroupID())
+		forks, _ := s.forksAfterSweep()
 		for i := range below {
-			if s.collectable(&s.Groups[i]) {
+			if collectable(&s.Groups[i], forks) {
 				n++
 			}
 		}
@@ -78,9 +80,8 @@ func (s *View) sweepDue() bool {
 	// A sweep sets Spent to next. Sweep only if that raises Spent, because View.ChangedSince
 	// notices a sweep only by that rise.
 	next := s.NextGroupID()
-	return s.Level() >= level.Version05 &&
-		next%sweepEvery == 0 &&
-		next > s.Spent &&
+	hasPickedEnough := s.Level() >= level.Version05 && next%sweepEvery == 0 && next > s.Spent
+	return (hasPickedEnough || s.hasOpenRangeToSweep()) &&
 		s.collectableRows()*rowsPerTombstone >= len(s.Groups)
 }
 
@@ -90,25 +91,42 @@ func (s *View) freeRows() int { return maxGroups - len(s.Groups) - len(s.Imports
 // tombstones if that is due.
 func (s *pendingView) ensureCapacity() bool {
 	if s.sweepDue() {
-		s.Spent = s.NextGroupID()
-		// The table is shared with the previous view until ownGroups makes it writable.
-		s.ownGroups()
-		s.Groups = slices.Clip(slices.DeleteFunc(s.Groups, func(g Group) bool {
-			return s.collectable(&g) && g.ID < s.Spent
-		}))
+		s.sweep()
 	}
 	return s.freeRows() > 0
 }
 
+func (s *pendingView) sweep() {
+	spent := s.NextGroupID()
+	forks, changed := s.forksAfterSweep()
+	if changed {
+		meta, _ := s.FindGroup(wire.MetadataGroup)
+		meta.Recovery.Forks = forks
+		s.putGroup(meta)
+		// The cluster may have picked no id since the last sweep, but Spent must rise.
+		spent = max(spent, s.Spent+1)
+	}
+	s.Spent = spent
+	// The table is shared with the previous view until ownGroups makes it writable.
+	s.ownGroups()
+	s.Groups = slices.Clip(slices.DeleteFunc(s.Groups, func(g Group) bool {
+		return collectable(&g, forks) && g.ID < s.Spent
+	}))
+}
+
 // NextGroupID returns the lowest id that is certain never to have belonged to a group or an import.
 func (s *View) NextGroupID() wire.GroupID {
+	// All lower ids have been used, or were skipped by a recovery of group 0 or a restore.
+	return s.firstUnusedFrom(max(s.Spent, s.Recovery().FirstFree))
+}
+
+// firstUnusedFrom returns the lowest id from first on that is in neither Groups nor Imports.
+func (s *View) firstUnusedFrom(first wire.GroupID) wire.GroupID {
 	rowsBelow := func(id wire.GroupID) int {
 		groups, _ := s.searchGroup(id)
 		imports, _ := s.searchImport(id)
 		return groups + imports
 	}
-	// All ids below first have been used, or were skipped by a recovery of group 0.
-	first := max(s.Spent, s.Recovery().FirstFree)
 	rowsBeforeFirst := rowsBelow(first)
 	// Binary search for the first free id. The range [first, first+n] has n+1 ids, and each row has
 	// a different id. So the range includes a free id exactly if at most n rows fall into it. The

@@ -34,8 +34,8 @@ type Refounding struct {
 	OldID wire.ClusterID
 	// Epoch is the initial epoch. It must exceed every epoch of the saved cluster.
 	Epoch epoch.Epoch
-	// BumpTime is the time in Unix microseconds from which the restore has derived the revisions of
-	// keyspaces and of kv. It may be 0 if there are none.
+	// BumpTime is the time in Unix microseconds from which the restore has derived the revisions,
+	// the log indexes and the group ids.
 	BumpTime int64
 	// Standbys is the number of keyspaces that go on following another cluster after the restore.
 	// Missing lists the properties of keyspaces that the restore does not bring back.
@@ -83,19 +83,18 @@ func (r *Refounding) Of(self wire.NodeID) (catalog.Identity, catalog.View) {
 // everything in which they must agree besides the Plan:
 //   - the archive, because old nodes may still run with the same list and CA
 //   - the epoch, because nodes restored with different epochs would take each other for stale
-//   - BumpTime, because replicas restored with different revisions would differ
+//   - BumpTime, because replicas restored with different revisions or indexes would differ
 //   - whether there are Standbys, because version 0.4 restores those keyspaces differently
+//
+// The label is new in version 0.11, because earlier versions make other logs and another catalog
+// from the same plan.
 func (r *Refounding) ClusterID() wire.ClusterID {
 	numbers := binary.BigEndian.AppendUint64(nil, uint64(r.Epoch))
-	// The following numbers are hashed only if they are set, so that a plan without them has the
-	// same id in versions that do not know them.
-	if r.BumpTime != 0 {
-		numbers = binary.BigEndian.AppendUint64(numbers, uint64(r.BumpTime))
-	}
+	numbers = binary.BigEndian.AppendUint64(numbers, uint64(r.BumpTime))
 	if r.Standbys > 0 {
 		numbers = append(numbers, 1)
 	}
-	return r.hashClusterID([]byte("flotilla-refounding-2"), r.Archive[:], numbers)
+	return r.hashClusterID([]byte("flotilla-refounding-3"), r.Archive[:], numbers)
 }
 
 // Groups returns the group table of the new cluster. It places the groups of Old round robin, so

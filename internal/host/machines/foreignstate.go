@@ -73,12 +73,15 @@ func (r *Registry) takeOwnership(id wire.GroupID, m Durable, applied wire.Index,
 		// A state that is ahead of a log which this node has written is never replaced like that.
 		// Such a log has lost entries, and perhaps votes, so the peers must rebuild the replica.
 		return r.copyState(id, m, applied, copyAndReplace)
-	case facts.neverWroteHere || facts.maybeRestored || facts.ahead:
+	case facts.maybeRestored || facts.precedesLog:
+		// A snapshot is going to replace the state. Its index proves nothing, because a restore
+		// begins the log above all that the old cluster has applied.
+		return r.copyState(id, m, applied, copyRequired)
+	case facts.neverWroteHere || facts.ahead:
 		// The origin of the state is uncertain, but a refusal would stop correct programs and
 		// repairs:
 		//   - If neverWroteHere is set, the machine has applied nothing and cannot say whether it
 		//     is empty.
-		//   - If the directory is from a backup, the machine's files may or may not belong to it.
 		//   - If the state is ahead of the log, the disk may just have lost writes to the log.
 		return r.copyState(id, m, applied, copyOptional)
 	}
@@ -104,12 +107,16 @@ type stateOrigin struct {
 	neverWroteHere bool
 	// ahead says that the state goes beyond both the log and the snapshot.
 	ahead bool
-	// maybeRestored says that the data directory may have been made by Restore: this is the node's
-	// first start, and it does not own the state yet. It matters only if the log has commands,
-	// which at a first start is possible only in a restored directory.
+	// maybeRestored says that the data directory may have been made by Restore: the node does not
+	// own the state yet, although the group has a history here, and this is the node's first start
+	// or the log is unused.
 	maybeRestored bool
+	// precedesLog says that the node does not own the state, and that the log cannot continue it.
+	// That is so in a restored directory, however often the node has started or failed to.
+	precedesLog bool
 	// outlivedRestore says that the directory was made by Restore, and that the machine has kept a
-	// state from before, which the engine would take for the restored one or a later one.
+	// state from before, which the engine would take for the restored one or a later one. That
+	// happens if an earlier version has made the directory, or if the state is of a later restore.
 	outlivedRestore bool
 }
 
@@ -124,14 +131,14 @@ func (r *Registry) originOf(id wire.GroupID, applied wire.Index) stateOrigin {
 	}
 	snapshot, _, _ := r.env.Snapshots.Newest(id)
 	o.ahead = hasLog && log.Err == nil && applied > max(log.Last, snapshot.Index)
-	o.maybeRestored = !o.isOwner && r.dir.Incarnation == 1
+	o.precedesLog = !o.isOwner && hasLog && applied+1 < log.First
 
 	// The first start may have ended before it came to this group. The log then still has neither
 	// an entry nor a vote.
 	logIsUnused := log.Last < log.First && log.HardState.Vote == wire.NoNode
-	isRestored := o.maybeRestored || (!o.isOwner && logIsUnused)
+	o.maybeRestored = !o.isOwner && !o.neverWroteHere && (r.dir.Incarnation == 1 || logIsUnused)
 	canStartOver := hasLog && log.Err == nil && snapshot.Index != 0 && snapshot.Index+1 >= log.First
-	o.outlivedRestore = isRestored && canStartOver && applied >= snapshot.Index
+	o.outlivedRestore = o.maybeRestored && canStartOver && applied >= snapshot.Index
 	return o
 }
 

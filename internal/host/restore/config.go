@@ -9,6 +9,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/epoch"
+	"flotilla/internal/admin/revisions"
 	"flotilla/internal/host/bootstrap"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
@@ -47,6 +48,9 @@ func (c *Config) Validate() error {
 	errs.If(c.Dir == "", "no data directory is given")
 	errs.If(len(c.Nodes) == 0, "the new cluster has no members: list its nodes and addresses")
 	errs.If(c.Epoch > wire.MaxNumber, "epoch %d: up to 2^63-1", c.Epoch)
+	errs.If(len(c.Nodes) > 1 && c.BumpTime.IsZero(), "several nodes need BumpTime, so that no group id, log index "+
+		"or revision is used again: set it to a time after the old cluster has stopped, the same at every node")
+	errs.If(c.BumpTime.After(revisions.LatestLeap), "BumpTime is in the year %d: use the present time", c.BumpTime.Year())
 	errs.If(c.CADir != "" && (c.TLS != nil || c.TLSDir != ""), "with CADir, leave out TLS and TLSDir")
 	err := pki.ValidateCluster(c.Cluster)
 	errs.If(c.Cluster != "" && err != nil, "%v", err)
@@ -84,17 +88,18 @@ func (c *Config) source(cluster string) (*pki.Source, error) {
 	return pki.SelfIssued(c.CADir, cluster, c.NodeID)
 }
 
-// bumpTime returns the time from which the revisions are derived. It is zero if the nodes have none
-// in common. saved is when the archive was saved.
+// bumpTime returns the time from which revisions, log indexes and group ids are derived. saved is
+// when the archive was saved.
 func (c *Config) bumpTime(saved time.Time) (time.Time, error) {
 	switch {
-	case c.BumpTime.IsZero() && len(c.Nodes) == 1:
+	case c.BumpTime.IsZero(): // Validate allows that only for one node.
 		return time.Now(), nil
-	case !c.BumpTime.IsZero() && c.BumpTime.Before(saved):
+	case c.BumpTime.Before(saved):
 		return time.Time{}, &catalog.ConfigError{Text: fmt.Sprintf(
 			"BumpTime must be after the old cluster has stopped, but that still ran at %s", saved.Format(time.RFC3339))}
 	}
-	return c.BumpTime, nil
+	// Nodes must agree on all that is derived, and the cluster's id covers only microseconds.
+	return c.BumpTime.Truncate(time.Microsecond), nil
 }
 
 // initialEpoch returns the epoch that the new cluster begins with. It must exceed last, the highest

@@ -14,9 +14,6 @@ func (b *builder) raiseKV(from io.Reader) (io.Reader, error) {
 	if state == nil {
 		return whole, err
 	}
-	if b.bumpTime.IsZero() {
-		return nil, errNoBumpTime()
-	}
 	state.Revision = kvwire.Revision(revisions.Fresh(int64(state.Revision), b.bumpTime))
 	return state.Reader(), nil
 }

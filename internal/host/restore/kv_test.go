@@ -50,11 +50,11 @@ func TestRestoreRaisesTheRevisionOfKV(t *testing.T) {
 	}
 }
 
-// Each node refuses, also one that would get no replica of the group.
+// Each node refuses, whatever groups the archive has.
 func TestSeveralNodesNeedATimeAfterTheSave(t *testing.T) {
-	c := clusterWithKV(t, 5)
+	c := newTestCluster(t, 5)
 	for id := range c.nodes {
-		for _, bumpTime := range []time.Time{{}, time.Unix(1_700_000_000, 0)} {
+		for _, bumpTime := range []time.Time{{}, time.Unix(1_700_000_000, 0), time.Unix(1<<40, 0)} {
 			cfg := c.config(t, id)
 			cfg.BumpTime = bumpTime
 			_, err := Run(t.Context(), cfg)

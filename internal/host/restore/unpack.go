@@ -13,6 +13,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/epoch"
 	"flotilla/internal/admin/carry"
+	"flotilla/internal/admin/revisions"
 	"flotilla/internal/admin/saved"
 	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/host/bootstrap"
@@ -114,9 +115,7 @@ func run(cfg *Config, src saved.Stream) (Restored, error) {
 	if err != nil {
 		return Restored{}, err
 	}
-	if !b.bumpTime.IsZero() {
-		b.plan.BumpTime = b.bumpTime.UnixMicro()
-	}
+	b.plan.BumpTime = b.bumpTime.UnixMicro()
 
 	b.plan.Epoch, err = cfg.initialEpoch(b.highestEpoch)
 	if err != nil {
@@ -143,7 +142,7 @@ type builder struct {
 	// plan describes the new cluster, and is the same at every node. plan.Old is the saved catalog.
 	plan         bootstrap.Refounding
 	highestEpoch epoch.Epoch // the highest epoch in the archive
-	// bumpTime is the time from which the new revisions are derived, or zero.
+	// bumpTime is the time from which the new revisions, log indexes and group ids are derived.
 	bumpTime time.Time
 	// bases says, for each group on this node, at which index and term its log begins.
 	bases []bootstrap.Base
@@ -173,13 +172,15 @@ func (b *builder) build(dir, building string) (Restored, error) {
 	if err := errors.Join(bootstrap.CreateBases(store, groups, b.bases), store.Close()); err != nil {
 		return Restored{}, err
 	}
-	id, view := b.plan.Of(b.cfg.NodeID)
+	id, first := b.plan.Of(b.cfg.NodeID)
+	next := b.plan.Old.NextGroupID()
+	view := first.PickingFrom(next, b.leap().GroupID(next))
 	c, err := catalog.Open(filepath.Join(building, catalogName), catalog.Options{FreeBytes: b.cfg.Free})
 	if err != nil {
 		return Restored{}, err
 	}
 
-	if err := errors.Join(c.Refound(id, &view), c.Close()); err != nil {
+	if err := errors.Join(c.Refound(id, view), c.Close()); err != nil {
 		return Restored{}, err
 	}
 	r := Restored{
@@ -233,6 +234,7 @@ func (b *builder) writeSnapshots(dir, scratch string) error {
 			return nil
 		}
 
+		g.Index = b.firstIndex(&group, g.Index)
 		if err := b.writeSnapshot(store, g, group.Origin); err != nil {
 			return fmt.Errorf("group %d: %w", g.Group, err)
 		}
@@ -255,15 +257,25 @@ func (b *builder) prepare(g *catalog.Group, state io.Reader) (io.Reader, error) 
 		return b.raiseKV(state)
 	case g.Kind != catalog.KeyspaceKind:
 		return state, nil
-	case b.bumpTime.IsZero():
-		return nil, errNoBumpTime()
 	}
 	return b.noteKeyspace(g, state)
 }
 
-func errNoBumpTime() error {
-	return &catalog.ConfigError{Text: "it would give out revisions again: " +
-		"set BumpTime to a time after the old cluster has stopped, the same at every node"}
+func (b *builder) leap() revisions.Leap {
+	return revisions.Leap{At: b.bumpTime, Saved: b.src.Manifest().Saved}
+}
+
+// firstIndex returns the index of the restored snapshot of the data group g, after which its log
+// begins. It is above every index that a reader of the group's commands may have seen, so that such
+// a reader gets ErrCompacted.
+//
+// A keyspace keeps the saved index. Its readers follow revisions, and the continuous backup
+// compares its log with that of earlier timelines by index.
+func (b *builder) firstIndex(g *catalog.Group, saved wire.Index) wire.Index {
+	if g.Kind == catalog.KeyspaceKind {
+		return saved
+	}
+	return b.leap().Index(saved)
 }
 
 // writeSnapshot writes one group's snapshot, with origin as its membership. The state of a keyspace

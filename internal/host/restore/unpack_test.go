@@ -150,8 +150,12 @@ func (s *testCluster) config(t *testing.T, id wire.NodeID) Config {
 		NodeID:  id,
 		Nodes:   s.nodes,
 		TLS:     pki.NewSource(credentials),
+
+		BumpTime: restoredAt,
 	}
 }
+
+var restoredAt = time.Unix(1_800_000_060, 0)
 
 // dataDir is what a data directory holds.
 type dataDir struct {
@@ -302,7 +306,7 @@ func checkNode(t *testing.T, m *dataDir, self wire.NodeID) {
 			continue
 		}
 
-		at := wire.Index(100 * g.ID)
+		at := wire.Index(restoredAt.UnixMicro())
 		if g.ID == wire.MetadataGroup {
 			at = 20
 		}

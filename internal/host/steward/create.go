@@ -111,6 +111,7 @@ func checkOwnID(v *catalog.View, id wire.GroupID, kind string) (exists bool, err
 	_, importing := v.FindImport(id)
 	firstFree := v.Recovery().FirstFree
 	limit := max(v.Spent, firstFree) + ownIDRange
+	gap, isSweepable := v.GapBefore(id)
 
 	switch {
 	case g.Deleted:
@@ -129,10 +130,14 @@ func checkOwnID(v *catalog.View, id wire.GroupID, kind string) (exists bool, err
 		return refuse(wire.CodeBadRequest, "the id is too high: use ids below %d", limit)
 	case v.RoomForGroups() <= 0:
 		return refuse(wire.CodeConflict, "the cluster has no room for more groups; deleted ones may count too")
-	case v.RoomForGroups() <= gapReserve && id > v.NextGroupID():
+	case v.RoomForGroups() <= gapReserve && !isSweepable:
+		return refuse(wire.CodeConflict,
+			"the cluster has no room for more groups with ids that a restore has skipped, where deleted ones count too: "+
+				"finalize the upgrade")
+	case v.RoomForGroups() <= gapReserve && id > gap:
 		return refuse(wire.CodeConflict,
 			"the cluster has no room for more groups above an unused id, where deleted ones count too: use id %d",
-			v.NextGroupID())
+			gap)
 	}
 	return false, nil
 }

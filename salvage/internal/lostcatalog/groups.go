@@ -5,8 +5,10 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/admin/revisions"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
@@ -84,10 +86,14 @@ func placed(view *catalog.View, g catalog.Group) catalog.Group {
 
 // WithEmptyKV returns a copy of view in which all keys of kv go to one new group, whose id is the
 // highest. A catalog is valid only if every key has a group.
+//
+// The lost cluster may have given out the ids that follow those of view, so the id is derived from
+// the clock, as after a restore.
 func WithEmptyKV(view *catalog.View) (_ *catalog.View, kv wire.GroupID) {
 	next := *view
 	next.Imports = nil
-	kv = max(view.Groups[len(view.Groups)-1].ID+1, view.Spent)
+	now := time.Now()
+	kv = revisions.Leap{At: now, Saved: now}.GroupID(max(view.Groups[len(view.Groups)-1].ID+1, view.Spent))
 	next.Groups = append(slices.Clone(view.Groups), placed(view, catalog.Group{ID: kv}))
 	for shard := range next.Routing.Shards {
 		next.Routing.Shards[shard] = kv

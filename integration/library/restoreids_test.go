@@ -1,0 +1,120 @@
+package library_test
+
+import (
+	"errors"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"flotilla"
+	"flotilla/integration/clustertest"
+)
+
+func TestRestoreGivesOutNoIDAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, 3, withShards())
+		var given []flotilla.GroupID
+		create := func(when string) {
+			t.Helper()
+			ids, err := c.Node(c.Leader(0)).Admin().CreateGroups(t.Context(), "shard", 2)
+			check(t, err)
+			if len(given) > 0 && ids[0] <= slices.Max(given) || ids[1] >= 1<<53 {
+				t.Fatalf("%s, the cluster picks %v after %v", when, ids, given)
+			}
+			given = append(given, ids...)
+			add(t, c.Node(1), ids[0], 1)
+		}
+
+		older := c.Backup()
+		create("at first")
+		c.Restore(older)
+		create("after a restore")
+		newer := c.Backup()
+		create("after a second backup")
+		c.Restore(older)
+		create("after a second restore of one archive")
+		c.Restore(newer)
+		create("after the restore of a restored cluster")
+
+		c.Wipe(2)
+		c.Wipe(3)
+		c.Restart(2)
+		c.Restart(3)
+		time.Sleep(2 * time.Second)
+		check(t, c.Node(1).GiveUpDisks(t.Context(), 2, 3))
+		c.Node(2)
+		c.Node(3)
+		time.Sleep(2 * time.Second)
+		create("after a recovery")
+		c.Restore(older)
+		create("after the restore of an older archive")
+	})
+}
+
+func TestEnsureGroupAfterARestore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, 1, withShards())
+		ensure := func(id flotilla.GroupID) error {
+			return c.Node(1).Admin().EnsureGroup(t.Context(), id, "shard", nil)
+		}
+		const deleted, saved, lost, unused = 2, 5, 7, 3
+		check(t, errors.Join(ensure(deleted), ensure(saved)))
+		check(t, c.Node(1).Admin().DeleteGroup(t.Context(), deleted))
+		add(t, c.Node(1), saved, 10)
+		backup := c.Backup()
+		check(t, ensure(lost))
+		add(t, c.Node(1), lost, 10)
+
+		c.Restore(backup)
+		c.Restore(c.Backup())
+		for id, want := range map[flotilla.GroupID]uint64{saved: 11, lost: 1, unused: 1} {
+			check(t, ensure(id))
+			if got := add(t, c.Node(1), id, 1); got != want {
+				t.Errorf("group %d counts %d, want %d", id, got, want)
+			}
+		}
+		if err := ensure(deleted); flotilla.CodeOf(err) != flotilla.CodeConflict {
+			t.Errorf("an id that the archive has as deleted: %v", err)
+		}
+	})
+}
+
+func TestReaderOfCommandsNoticesARestore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, 1, withShards())
+		var seen []flotilla.Index
+		write := func() {
+			for range 5 {
+				r, err := propose(c.Node(1), 1, "1")
+				check(t, err)
+				seen = append(seen, r.Index)
+			}
+		}
+		restore := func(archive string) {
+			t.Helper()
+			c.Restore(archive)
+			old := slices.Clone(seen)
+			write()
+			g, last := c.Node(1).Group(1), seen[len(seen)-1]
+			for _, after := range old {
+				if commands, _, err := g.Commands(after, last, 1<<20); !errors.Is(err, flotilla.ErrCompacted) {
+					t.Fatalf("after the old index %d: %d commands, %v", after, len(commands), err)
+				}
+			}
+			if commands, _, err := g.Commands(seen[len(old)], last, 1<<20); len(commands) != 4 || err != nil {
+				t.Fatalf("after a new index: %d commands, %v", len(commands), err)
+			}
+		}
+
+		write()
+		older := c.Backup()
+		write()
+		restore(older)
+		newer := c.Backup()
+		write()
+		restore(newer)
+		restore(older)
+		restore(older)
+	})
+}

@@ -38,6 +38,10 @@ type Saving struct {
 // goroutine as the work advances. Save returns the errors of Export or of f. After an error, the
 // caller must abort f.
 //
+// The groups are saved at different moments, in no promised order. So the archive may have a later
+// write to one group and lack an earlier write to another, and a record that moves between groups
+// meanwhile may be in both or in neither.
+//
 // A group that is deleted meanwhile may be left out, and the archive's catalog then shows it as
 // deleted. If a restore had replaced it, Save begins again, and so does the progress. It also
 // begins again if an upgrade raises the machine version meanwhile.

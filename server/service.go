@@ -130,6 +130,11 @@ func (s *Service) Handler() http.Handler { return s.Server.Handler() }
 // restore`. It has every write that was acknowledged before the call. A file at path is replaced
 // once the new one is complete. Each group is fetched from its leader, so all nodes must be
 // Services, and all machines must be Snapshotters.
+//
+// The groups are saved at different moments, in no promised order. So the file may have a later
+// write to one group and lack an earlier write to another. A record that is written to one group
+// and then deleted from another may be in neither: keep the old copy until every backup that was
+// running at that write has ended.
 func (s *Service) Backup(ctx context.Context, path string) error {
 	view := s.View()
 	var addrs []string

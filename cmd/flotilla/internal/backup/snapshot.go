@@ -25,7 +25,7 @@ func SnapshotCommand(sh *shell.Shell) *cli.Command {
 			{
 				Name:      "save",
 				ArgsUsage: "FILE",
-				Usage:     "save all keyspaces and settings of a running cluster to FILE",
+				Usage:     "save all keyspaces and settings of a running cluster to FILE; each keyspace or group is saved at its own moment",
 				Flags: connect.FlagsWithTimeoutHelp(
 					"how long to try to reach the cluster, a `DURATION`; after that, the save fails if no data arrives for 30s",
 					cmdline.Toggle("force", "overwrite FILE if it exists"),

@@ -45,7 +45,7 @@ func (c *restoredCatalog) do(change Change) wire.GroupID {
 	if len(next.Groups) < len(c.Groups) && next.Spent <= c.Spent {
 		c.t.Fatalf("%+v has swept rows, and left Spent at %d", change, next.Spent)
 	}
-	c.View, err = ReadState(next.Applied, bytes.NewReader(stateOf(c.t, next)))
+	c.View, err = ReadState(next.Applied, bytes.NewReader(stateOf(c.t, &next)))
 	must(c.t, err)
 	return wire.GroupID(r.Value)
 }

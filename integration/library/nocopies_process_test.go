@@ -270,10 +270,11 @@ func TestMachineOnDiskTakesItsSize(t *testing.T) {
 		check(t, os.RemoveAll(n.Disk))
 	}
 
-	restored := newBlobNodes(t, caDir, 2, 2)
+	restored, stopped := newBlobNodes(t, caDir, 2, 2), time.Now()
 	for _, n := range restored {
 		_, err := flotilla.Restore(t.Context(), flotilla.RestoreConfig{
 			Archive: archive, Dir: n.dataDir(), NodeID: n.ID, CADir: caDir, Nodes: n.Founders,
+			BumpTime: stopped,
 		})
 		check(t, err)
 		n.Founders = nil

@@ -34,11 +34,12 @@ func TestRevokedCertificateEntersNoRestoredCluster(t *testing.T) {
 
 		b := a.restoredFrom(path, 2)
 		_, err := flotilla.Restore(ctx, flotilla.RestoreConfig{
-			Archive: path,
-			Dir:     t.TempDir(),
-			NodeID:  2,
-			Nodes:   b.addrs,
-			TLS:     revoked,
+			Archive:  path,
+			Dir:      t.TempDir(),
+			NodeID:   2,
+			Nodes:    b.addrs,
+			BumpTime: time.Now(),
+			TLS:      revoked,
 		})
 		wantRevoked("a restore", err)
 

@@ -114,8 +114,8 @@ var snapshotsFaults = []Mutant{
 		Killer: "integration/library TestStateAheadOfAUsedLogIsNotTakenBack",
 		Edits: []Edit{{
 			"internal/host/machines/foreignstate.go",
-			"isRestored && canStartOver",
-			"(isRestored || FAULT && o.ahead) && canStartOver",
+			"o.maybeRestored && canStartOver",
+			"(o.maybeRestored || FAULT && o.ahead) && canStartOver",
 		}},
 	},
 	{

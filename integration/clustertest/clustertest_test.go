@@ -103,7 +103,9 @@ func TestWipedMajorityWaitsUntilItIsGivenUp(t *testing.T) {
 		c.Restart(2)
 		c.Restart(3)
 		c.Restart(3) // a node that waits can be stopped
-		time.Sleep(2 * time.Second)
+		for end := time.Now().Add(time.Minute); len(c.Node(1).Health().Waiting) < 2 && time.Now().Before(end); {
+			time.Sleep(100 * time.Millisecond)
+		}
 		if got := c.Node(1).Health().Waiting; !slices.Equal(got, []flotilla.NodeID{2, 3}) {
 			t.Fatalf("the nodes %v wait, want 2 and 3", got)
 		}

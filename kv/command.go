@@ -9,7 +9,7 @@ import (
 )
 
 // commandVersion is the first field of every command and query. Any other version is an error.
-const commandVersion = 1
+const commandVersion = kvwire.Version
 
 // Op says what a Command does.
 type Op uint8
@@ -21,12 +21,12 @@ const (
 	// OpDelete removes Key.
 	OpDelete Op = 2
 	// OpOpen opens a session; the result names it.
-	OpOpen Op = 3
+	OpOpen Op = kvwire.OpOpen
 	// OpClose forgets Session and its results.
 	OpClose Op = 4
 	// OpRaise takes the group's revision to at least Floor, and changes no key. A recovery uses it
 	// to skip the revisions of lost writes. It needs upgrade level 10.
-	OpRaise Op = 5
+	OpRaise Op = kvwire.OpRaise
 )
 
 // Command is one command of a group's log.
@@ -66,8 +66,7 @@ func AppendCommand(dst []byte, c *Command) []byte {
 		dst = appendHead(wire.AppendArray(dst, 3), c.Op)
 		return wire.AppendUint(dst, uint64(c.Session))
 	case OpRaise:
-		dst = appendHead(wire.AppendArray(dst, 3), c.Op)
-		return wire.AppendUint(dst, uint64(c.Floor))
+		return kvwire.AppendRaise(dst, c.Floor)
 	default:
 		// OpOpen has no fields.
 		return appendHead(wire.AppendArray(dst, 2), c.Op)

@@ -5,6 +5,7 @@ import (
 
 	"github.com/tidwall/btree"
 
+	"flotilla/internal/format/kvwire"
 	"flotilla/internal/util/assert"
 	"flotilla/raft/multiraft"
 )
@@ -23,6 +24,8 @@ type item struct {
 // clients. A session keeps the results of a client's recent writes, so that a write which the
 // client repeats is not applied twice (see writeOnce). The package comment has the details.
 type Machine struct {
+	_ kvwire.MachineMark // a recovery raises the revision of such a machine
+
 	tree     *btree.Map[string, item]
 	bytes    uint64
 	revision Revision

@@ -5,6 +5,7 @@ import (
 	"math"
 	"strings"
 
+	"flotilla/internal/format/kvwire"
 	"flotilla/raft/wire"
 )
 
@@ -13,7 +14,7 @@ import (
 // client reads the answer with the matching Decode function. The numbers are part of the wire
 // format, and never change.
 const (
-	queryGet  = 1
+	queryGet  = kvwire.QueryGet
 	queryScan = 2
 	// The number 3 is retired.
 )
@@ -38,7 +39,7 @@ type Page struct {
 
 // AppendGet appends a query for one key.
 func AppendGet(dst, key []byte) []byte {
-	return wire.AppendBytes(appendHead(wire.AppendArray(dst, 3), queryGet), key)
+	return kvwire.AppendGet(dst, key)
 }
 
 // AppendScan appends a query for a page.
@@ -131,16 +132,7 @@ func appendText(dst []byte, s string) []byte { return wire.AppendBytes(dst, []by
 // DecodeValue decodes the answer to a query from AppendGet. The item's Value points into b, and its
 // Key is not set. ok is false if the key does not exist. Errors are *wire.DecodeError.
 func DecodeValue(b []byte) (it Item, ok bool, err error) {
-	var r wire.Reader
-	r.Reset(b)
-	r.Array(3)
-	status := Status(r.UintMax(math.MaxUint8))
-	it.Revision = Revision(r.Uint())
-	it.Value = r.Bytes()
-	if err := r.Done(); err != nil {
-		return Item{}, false, err
-	}
-	return it, status == StatusOK, nil
+	return kvwire.DecodeValue(b)
 }
 
 // DecodePage reads the answer to a scan; keys and values alias b. Errors are *wire.DecodeError.

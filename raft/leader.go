@@ -96,9 +96,9 @@ func (c *Core) becomeLeader() {
 	c.lead.termStart = c.log.last() + 1
 	c.syncFollowers()
 	// A rescue forces an election in a group that has lost its quorum (rescue.go). Whoever starts
-	// the rescue supplies an entry, rescue.firstEntryData. That entry is appended before any other,
-	// so that nothing can be committed without it.
-	if c.rescue != nil {
+	// the rescue may supply an entry, rescue.firstEntryData. That entry is appended before any
+	// other, so that nothing can be committed without it.
+	if c.rescue != nil && len(c.rescue.firstEntryData) > 0 {
 		c.appendAsLeader(wire.EntryData, c.rescue.firstEntryData)
 	}
 	c.appendAsLeader(wire.EntryEmpty, nil)

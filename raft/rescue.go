@@ -30,13 +30,14 @@ import (
 // any other role.
 type rescue struct {
 	survivors []wire.NodeID
-	// firstEntryData is the data of the entry that begins the term.
+	// firstEntryData is the data of the entry that begins the term. It may be empty.
 	firstEntryData []byte
 }
 
 // Rescue makes this replica campaign once, with all survivors as its quorum. The survivors must
 // include this node. Each of them must durably refuse the messages of all members that are not
-// survivors. If this replica wins, its term begins with an entry that has first as its data.
+// survivors. If this replica wins, its term begins with an entry that has first as its data. If
+// first is empty, the term begins with the usual empty entry.
 //
 // Rescue does nothing if this replica hears a leader or is in the same rescue already, or while it
 // cannot be sure of its log and its membership. So repeat the call until the membership has shrunk

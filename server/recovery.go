@@ -24,23 +24,7 @@ import (
 // groupRecovery returns the recovery.Groups with which this node plans and directs the recovery of
 // data groups that have lost their quorum. It compares them with the backup at place.
 func (t *task) groupRecovery(place ops.BackupPlace) recovery.Groups {
-	groups := recovery.Groups{
-		At: t.host(),
-		// CheckKV refuses a group with another state machine, which could not read FirstOfKV.
-		FirstOfKV: kvgroup.FirstCommand(t.host().View().Level()),
-		CheckKV: func(ctx context.Context, id wire.GroupID, askSource recovery.Query) error {
-			err := kvgroup.Check(ctx, id, askSource)
-			if wire.CodeOf(err) == wire.CodeBadRequest {
-				return &wire.Error{
-					Code:  wire.CodeBadRequest,
-					Group: id,
-					Detail: "its state machine is the program's own, which cannot be " +
-						"recovered in place: stop the nodes, and rebuild the cluster from their directories with salvage.Save in that program",
-				}
-			}
-			return err
-		},
-	}
+	groups := recovery.Groups{At: t.host()}
 	// While the node starts, it is not known whether there is a backup, so both functions fail.
 	backup, starting := t.backup()
 	if backup == nil && starting == nil {
@@ -154,14 +138,7 @@ func recoverGroup(ctx context.Context, t *task, q ops.LostGroup) (ops.GroupRecov
 			Detail: fmt.Sprintf("node %d has a replica: run `flotilla cluster recover` to continue from that replica", plan.Source),
 		}
 	case q.AcceptEmpty:
-		err = recovery.KeepReplaced(ctx, t.host(), q.Group)
-		if err == nil {
-			plan.Successor, err = t.host().Admin().SucceedGroup(ctx, q.Group, steward.Succession{
-				Prepare: func(ctx context.Context, id wire.GroupID) error {
-					return kvgroup.Begin(ctx, t.host().Group(id), t.host().View().Level())
-				},
-			})
-		}
+		plan.Successor, err = replaceByEmpty(ctx, t, q)
 	default:
 		err = &wire.Error{
 			Code:   wire.CodeUnsafe,
@@ -173,9 +150,30 @@ func recoverGroup(ctx context.Context, t *task, q ops.LostGroup) (ops.GroupRecov
 	return plan, err
 }
 
+// replaceByEmpty routes the keys of a group that has no replica left to a new group.
+func replaceByEmpty(ctx context.Context, t *task, q ops.LostGroup) (wire.GroupID, error) {
+	h := t.host()
+	// SucceedGroup sets aside what the nodes have of the group, but passes by a node that is down.
+	// The guard fails unless all answer.
+	guard, err := recovery.GuardRestore(ctx, h, q.Group, ops.LostState{})
+	if err != nil {
+		return 0, err
+	}
+	return h.Admin().SucceedGroup(ctx, q.Group, steward.Succession{
+		AcceptLoss: q.AcceptLoss,
+		Confirm:    guard.Check,
+		Prepare: func(ctx context.Context, id wire.GroupID) error {
+			return kvgroup.Begin(ctx, h.Host, id)
+		},
+	})
+}
+
 // lostGroupText and the following functions describe a request for the audit log. keyspace is ""
 // unless the request names a single keyspace.
 func lostGroupText(q ops.LostGroup) (keyspace, target string) {
+	if q.AcceptLoss {
+		return "", fmt.Sprintf("group %d, accept empty and loss", q.Group)
+	}
 	if q.AcceptEmpty {
 		return "", fmt.Sprintf("group %d, accept empty", q.Group)
 	}

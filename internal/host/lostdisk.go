@@ -18,8 +18,8 @@ func (h *Host) GiveUpDisks(ctx context.Context, nodes ...NodeID) error {
 	if len(nodes) == 0 {
 		return nil
 	}
-	if h.isUndecided() || h.dir.Starts.Err() != nil {
-		return &Error{Code: wire.CodeUnsafe, Detail: "the cluster does not accept this node's own directory: ask another node"}
+	if err := h.checkIsSurvivor(); err != nil {
+		return err
 	}
 	_, err := recovery.Run(ctx, h, ops.LostNodes{Disks: nodes, WithQuorum: true})
 	return err

@@ -128,8 +128,8 @@ func (h *Host) confirmQuorum(ctx context.Context, id GroupID) error {
 }
 
 // keepReplaced is the callback steward.Config.KeepReplaced.
-func (h *Host) keepReplaced(ctx context.Context, id GroupID) error {
-	unkept, err := recovery.KeepWherePossible(ctx, h, id, h.Reached())
+func (h *Host) keepReplaced(ctx context.Context, id GroupID, acceptLoss bool) error {
+	unkept, err := recovery.KeepWherePossible(ctx, h, id, h.Reached(), acceptLoss)
 	if len(unkept) > 0 {
 		h.alertLog.Warn("a group is being replaced, and some nodes cannot set their replicas aside",
 			"group", id, "nodes", unkept,

@@ -13,8 +13,8 @@ import (
 // effect, and must then be repeated; see raft.Core.Rescue.
 //
 // If the replica wins, command is the first command that its term commits. Unlike a proposal,
-// command is not checked by GroupConfig.Vet. Rescue does not block, and GroupStatus shows the
-// result.
+// command is not checked by GroupConfig.Vet. If it is empty, the state machine gets no command.
+// Rescue does not block, and GroupStatus shows the result.
 func (e *Engine) Rescue(id wire.GroupID, survivors []wire.NodeID, command []byte) error {
 	return e.RescueIf(id, survivors, command, func(raft.Status) bool { return true })
 }
@@ -33,7 +33,10 @@ func (e *Engine) RescueIf(
 		return err
 	}
 	survivors = slices.Clone(survivors)
-	first := packOne(command)
+	var first []byte
+	if len(command) > 0 {
+		first = packOne(command)
+	}
 	rescueIfDue := func(core *raft.Core) {
 		if isDue(core.Status()) {
 			core.Rescue(survivors, first)
@@ -47,6 +50,15 @@ func (e *Engine) RescueIf(
 	}
 	if !g.w.inbox.enqueueTask(campaign) {
 		return g.stoppedError()
+	}
+	return nil
+}
+
+// Machine returns the state machine of this node's replica of group id, or nil. Its type tells the
+// caller of Rescue which command it needs. The caller must not call its methods.
+func (e *Engine) Machine(id wire.GroupID) StateMachine {
+	if g := e.lookup(id); g != nil {
+		return g.machine
 	}
 	return nil
 }

@@ -312,7 +312,7 @@ func TestEveryRecoveryIsReconciledOnce(t *testing.T) {
 }
 
 func groupsAt(h *flotilla.Host) recovery.Groups {
-	return recovery.Groups{At: h, FirstOfKV: kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen})}
+	return recovery.Groups{At: h}
 }
 
 // recoverInPlace recovers one group from its survivors, whatever the backup has.

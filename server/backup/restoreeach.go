@@ -350,12 +350,16 @@ func (s *Shipper) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor
 		}
 		return recovery.KeepReplaced(ctx, s.host, id)
 	}
+	// If a replica cannot be set aside, refuse before there is a successor.
+	if err := confirm(ctx); err != nil {
+		return 0, err
+	}
 	var restoreErr error
 	err = r.readPieces(ctx, []piece{newest}, func(_ records.Extent, content io.Reader) error {
 		successor, restoreErr = inside.Admin(s.host).SucceedGroup(ctx, id, steward.Succession{
 			State: content,
 			Prepare: func(ctx context.Context, id wire.GroupID) error {
-				return kvgroup.Begin(ctx, s.host.Group(id), view.Level())
+				return kvgroup.Begin(ctx, s.host, id)
 			},
 			Confirm: confirm,
 		})

@@ -262,7 +262,8 @@ func (lc *Lifecycle) finishWithoutBackup(ctx context.Context, g *catalog.Group) 
 			Group: g.ID,
 			Cause: err,
 			Detail: "its name is free, but no quorum has confirmed its end, so it stays as " + g.Name + " until one does: " +
-				"bring its nodes back, or delete that by force (--unsafe-force) if they are stopped for good",
+				"bring its nodes back; if they are lost for good, `flotilla cluster recover` continues " +
+				"from a surviving replica, while --unsafe-force erases that too",
 		}
 	}
 	return lc.admin.DeleteClosed(ctx, g.ID)

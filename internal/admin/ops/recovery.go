@@ -117,6 +117,8 @@ var RecoverGroup = NewCommand[LostGroup, GroupRecovery](Op{
 type LostGroup struct {
 	Group       wire.GroupID
 	AcceptEmpty bool
+	// AcceptLoss also gives up a state that only the files of a program's machine hold.
+	AcceptLoss bool `record:",optional"`
 }
 
 // GroupRecovery describes the recovery of a data group. Done is true if the group, or its

@@ -24,7 +24,8 @@ import (
 //  2. NextGroup chooses the replica with the most up-to-date log, the source.
 //  3. The source is ordered to get itself elected by the survivors alone (LeadGroup).
 //  4. In a keyspace, the first command of the new term raises the revision (FirstOfKeyspace),
-//     because clients may have seen revisions that are lost.
+//     because clients may have seen revisions that are lost. So it does in a group of kv
+//     (FirstOfKV). A program's own machine gets no command.
 //
 // A replica counts as gone if its node is removed, or if the catalog lists the node in the group's
 // Lost, which means that the replica's disk was lost. Lists of nodes are treated as sets:
@@ -39,7 +40,7 @@ type ReplicaReport struct {
 	// and Connected are set. Removed has the nodes that the node knows to be removed, and Connected
 	// those to which it is connected.
 	Report Report
-	// Top is the highest upgrade level that the node knows. Only a node of version 0.9 reads it.
+	// Top is the highest upgrade level that the node knows.
 	Top     level.Level `record:",optional"`
 	Applied wire.Index  `record:",optional"`
 	// Closed says that the group has committed its end, as the first step of a deletion.
@@ -57,6 +58,8 @@ type ReplicaReport struct {
 	// HasLeft says that the group has removed the node, which keeps its replica because no member
 	// shows a quorum. That replica is no survivor.
 	HasLeft bool `record:",optional"`
+	// Machine is the type of the replica's state machine. It is filled in only for a plan.
+	Machine MachineType `record:",optional"`
 }
 
 // ReportGroup describes the node's replica of a data group as it is now.
@@ -103,6 +106,9 @@ func (s *Survivor) reportGroups(ids []wire.GroupID) []ReplicaReport {
 // survivors have a quorum and a leader already. It also does nothing if o is late, which means that
 // the replica has changed since the order was planned.
 func (s *Survivor) LeadGroup(o GroupOrder) error {
+	if len(o.First) > 0 && s.machineType(o.Group) == OwnMachine {
+		return ownMachineError(o.Group)
+	}
 	status, _ := s.Engine.GroupStatus(o.Group)
 	if isMajority(o.Survivors, &status.Members) && status.Leader != wire.NoNode {
 		return nil

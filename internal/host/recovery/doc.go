@@ -1,10 +1,10 @@
 // Package recovery brings groups back that have lost their majority permanently, while the nodes
 // and all other groups go on (DESIGN.md#recovering-group-0).
 //
-// This is what the nodes do during `flotilla cluster recover`. The command's own logic is in
-// package flotilla/internal/operator/disaster. Package passedover keeps the replicas that a
-// recovery does not choose. Package flotilla/server/backup compares the survivors with the backup,
-// and flotilla/mvcc begins a recovered keyspace's new revisions.
+// This is what the nodes do during `flotilla cluster recover` and Host.Recover. The command's own
+// logic is in package flotilla/internal/operator/disaster. Package passedover keeps the replicas
+// that a recovery does not choose. Package flotilla/server/backup compares the survivors with the
+// backup, and flotilla/mvcc begins a recovered keyspace's new revisions.
 //
 // # Recovery at the nodes
 //
@@ -37,6 +37,9 @@
 //	groupcalls.go   the calls between nodes about data groups
 //	groupplan.go    what each of them comes back from: a survivor, the backup, or nothing
 //	grouprun.go     the loop that recovers them in place
+//	ownmachine.go   telling a program's own machine from that of kv, which needs a first command
+//	program.go      the whole recovery, as Host.Recover directs it
+//	programtext.go  its errors
 //	passover.go     which replicas it passes over, and the order to set them aside
 //	lostname.go     whether a lost change has given a name to another group
 //	raise.go        the higher revision of a keyspace that has outlived its successor

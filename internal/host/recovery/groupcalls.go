@@ -18,7 +18,7 @@ import (
 // makes to the survivors to recover data groups, which are all groups but group 0:
 //
 //  1. It asks all survivors for reports on their replicas (askReplicas). It may also query the
-//     state machine of one of them, to learn what kind of machine that is (queryService).
+//     state machine of one of them, if its type does not show what it is (queryService).
 //  2. For each group without a quorum, it orders one survivor to lead the group without the
 //     lost nodes (leadGroupService).
 //  3. It has that leader commit one more entry (barrierService).
@@ -52,6 +52,11 @@ var (
 	leadGroupService = peerrpc.NewService(
 		"flotilla.recovery.lead-group", peerrpc.Record[GroupOrder](&codec), peerrpc.Empty,
 	)
+	// leadOwnGroupService is leadGroupService for an order without a first command. Version 0.10
+	// would give the machine an empty command, so it must not be able to receive such an order.
+	leadOwnGroupService = peerrpc.NewService(
+		"flotilla.recovery.lead-own-group", peerrpc.Record[GroupOrder](&codec), peerrpc.Empty,
+	)
 	// barrierService makes a group's leader commit one more entry. When the replicas write that
 	// entry, they also store their commit index, so that a crash cannot undo the recovery.
 	barrierService = peerrpc.NewService("flotilla.recovery.barrier", peerrpc.GroupID, peerrpc.Empty)
@@ -59,7 +64,8 @@ var (
 
 // replicasRequest asks a node for a report on its replica of each of Groups. If Describe is set,
 // the report on a keyspace without a leader has two more facts: the keyspace's revision, and the
-// state of its link, if it follows another cluster.
+// state of its link, if it follows another cluster. The report on another group has the type of its
+// machine.
 type replicasRequest struct {
 	Groups   []wire.GroupID
 	Describe bool
@@ -84,6 +90,9 @@ func (s *Survivor) serveDataGroups(server peerrpc.Server) {
 				reports[i].HasUnusedFiles = unused[id]
 			}
 		}
+		for i := 0; q.Describe && i < len(reports); i++ {
+			reports[i].Machine = s.machineType(q.Groups[i])
+		}
 		ctx, cancel := context.WithTimeout(ctx, describeTimeout)
 		defer cancel()
 		for i := 0; q.Describe && i < len(reports) && ctx.Err() == nil; i++ {
@@ -95,6 +104,10 @@ func (s *Survivor) serveDataGroups(server peerrpc.Server) {
 		return s.ReportGroup(id), nil
 	})
 	queryService.Serve(server, func(ctx context.Context, _ wire.NodeID, q replicaQuery) ([]byte, error) {
+		// A node of version 0.10 sends kv's query to any machine, which might misread it.
+		if s.machineType(q.Group) == OwnMachine {
+			return nil, ownMachineError(q.Group)
+		}
 		answer, err := s.Engine.QueryStale(ctx, q.Group, q.Query)
 		// An error without a code is the machine's own, and would arrive as an unknown outcome.
 		if err != nil && wire.CodeOf(err) == 0 {
@@ -110,9 +123,11 @@ func (s *Survivor) serveDataGroups(server peerrpc.Server) {
 		return peerrpc.None{}, err
 	})
 	keepService.Serve(server, s.keep)
-	leadGroupService.Serve(server, func(_ context.Context, _ wire.NodeID, o GroupOrder) (peerrpc.None, error) {
+	lead := func(_ context.Context, _ wire.NodeID, o GroupOrder) (peerrpc.None, error) {
 		return peerrpc.None{}, s.LeadGroup(o)
-	})
+	}
+	leadGroupService.Serve(server, lead)
+	leadOwnGroupService.Serve(server, lead)
 }
 
 // describeKeyspace adds the revision and link state of a leaderless keyspace to r, if its replica

@@ -36,20 +36,12 @@ type CatalogNode interface {
 // a keyspace is recovered only once the cluster has reached it.
 type Groups struct {
 	At CatalogNode
-	// FirstOfKV is the first command that a recovered group of package kv gets. It changes no key.
-	// A group with another state machine could be taken out of service by that command, so CheckKV,
-	// unless nil, returns an error for such a group. askSource queries the most up-to-date replica.
-	FirstOfKV []byte
-	CheckKV   func(ctx context.Context, group wire.GroupID, askSource Query) error
 	// CompareBackup compares the surviving replicas with the backup. PrepareBackup keeps a
 	// recovered group from superseding a later state in the backup, and reports whether the backup
 	// began a new life (a separate history) for that purpose. Both may be nil.
 	CompareBackup ops.CompareBackup
 	PrepareBackup func(ctx context.Context, group wire.GroupID, keptUpTo wire.Index) (bool, error)
 }
-
-// Query has a state machine answer a request.
-type Query func(ctx context.Context, request []byte) ([]byte, error)
 
 // groupPlan is the plan of one group.
 type groupPlan struct {
@@ -60,6 +52,8 @@ type groupPlan struct {
 	answers map[wire.NodeID]ReplicaReport
 	// err is why the group cannot be recovered in place, or nil.
 	err error
+	// ownMachine says that the group has a program's own state machine, which gets no command.
+	ownMachine bool
 	// lastCommandIndex is an index after which no survivor has a command, or 0 if that is unknown.
 	// A backup that reaches it has all the survivors' commands.
 	lastCommandIndex wire.Index
@@ -124,8 +118,8 @@ func (gs Groups) Plan(ctx context.Context, q ops.LostGroups) (ops.GroupPlans, er
 	return reply, err
 }
 
-// PlanOne returns the plan of one group of package kv, a majority of whose voters was removed. It
-// fails with the reason if the group cannot be recovered. It never chooses the backup.
+// PlanOne returns the plan of one group that is no keyspace, a majority of whose voters was
+// removed. It fails with the reason if the group cannot be recovered. It never chooses the backup.
 func (gs Groups) PlanOne(ctx context.Context, id wire.GroupID) (ops.GroupRecovery, error) {
 	switch g, found := gs.At.View().FindGroup(id); {
 	case id == wire.MetadataGroup:
@@ -183,20 +177,20 @@ func (gs Groups) plan(ctx context.Context, q ops.LostGroups) (plans []*groupPlan
 
 	lost := slices.DeleteFunc(slices.Clone(plans), func(p *groupPlan) bool { return p.Done })
 	concurrently(lost, func(p *groupPlan) {
-		isRecoverableKV := p.Keyspace == "" && p.Source != wire.NoNode && p.err == nil
-		if isRecoverableKV && gs.CheckKV != nil {
-			ctx, cancel := context.WithTimeout(ctx, callTimeout)
-			defer cancel()
-			askSource := func(ctx context.Context, request []byte) ([]byte, error) {
-				return queryService.Call(ctx, gs.At, p.Source, replicaQuery{p.Group, request})
-			}
-			p.err = gs.CheckKV(ctx, p.Group, askSource)
+		if p.Keyspace == "" && p.Source != wire.NoNode && p.err == nil {
+			gs.findMachine(ctx, p)
 		}
 	})
 	gs.compareWithBackup(ctx, lost, &reply)
 	for _, p := range lost {
 		p.choose(v, q.WithoutBackup)
 		p.describePassedOver(v)
+		// This refuses the whole plan, so that no node is given up before the upgrade.
+		if p.ownMachine && p.From == ops.FromSurvivor {
+			if err := checkUpgraded(p.Survivors, p.answers); err != nil {
+				return nil, reply, tagWithGroup(p.Group, err)
+			}
+		}
 	}
 	return plans, reply, nil
 }
@@ -472,7 +466,7 @@ func (p *groupPlan) choose(v *catalog.View, withoutBackup bool) {
 			p.Keyspace,
 		)
 	case isRouted:
-		// No replica of this group of kv is left. An empty group takes over its shards.
+		// No replica of this group is left. An empty group takes over its shards.
 		p.From = ops.FromEmpty
 	default:
 		p.From = ops.FromNothing

@@ -39,7 +39,7 @@ func (n *lastNode) View() *catalog.View { return n.view }
 func (n *lastNode) report(id wire.GroupID) ReplicaReport {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	r := ReplicaReport{HasReplica: true, Top: level.Top, Report: Report{
+	r := ReplicaReport{HasReplica: true, Top: level.Top, Machine: KVMachine, Report: Report{
 		Node:     1,
 		Level:    level.Top,
 		Removed:  ids{2, 3},
@@ -86,12 +86,14 @@ func newLastNode(groups int, edit func(wire.GroupID, *ReplicaReport)) *lastNode 
 	barrierService.Serve(n, func(context.Context, wire.NodeID, wire.GroupID) (peerrpc.None, error) {
 		return peerrpc.None{}, nil
 	})
-	leadGroupService.Serve(n, func(_ context.Context, _ wire.NodeID, o GroupOrder) (peerrpc.None, error) {
+	lead := func(_ context.Context, _ wire.NodeID, o GroupOrder) (peerrpc.None, error) {
 		n.mu.Lock()
 		defer n.mu.Unlock()
-		n.orders[o.Group] = o.First
+		n.orders[o.Group] = append([]byte{}, o.First...)
 		return peerrpc.None{}, nil
-	})
+	}
+	leadGroupService.Serve(n, lead)
+	leadOwnGroupService.Serve(n, lead)
 	return n
 }
 
@@ -151,12 +153,12 @@ func TestWhichGroupsANodeRecovers(t *testing.T) {
 	}
 	type groups = []wire.GroupID
 	for name, c := range map[string]struct {
-		edit                      func(wire.GroupID, *ReplicaReport)
-		ahead, unreadable         bool
-		ownMachine, withoutBackup bool
-		elected, done             groups
-		problem                   string
-		newLives                  int
+		edit              func(wire.GroupID, *ReplicaReport)
+		ahead, unreadable bool
+		withoutBackup     bool
+		elected, done     groups
+		problem           string
+		newLives          int
 	}{
 		"all": {edit: none, elected: groups{1, 2, 3}, done: groups{1, 2, 3}},
 		"a broken replica": {
@@ -183,7 +185,7 @@ func TestWhichGroupsANodeRecovers(t *testing.T) {
 			done:    groups{1, 3},
 			problem: "does not refuse",
 		},
-		"an own machine":    {edit: none, ownMachine: true, elected: groups{2, 3}, done: groups{2, 3}, problem: "its own"},
+		"an own machine":    {edit: only(1, func(r *ReplicaReport) { r.Machine = OwnMachine }), elected: groups{1, 2, 3}, done: groups{1, 2, 3}},
 		"the backup's":      {edit: none, ahead: true, elected: groups{1, 3}, done: groups{1, 3}, problem: "the backup has more"},
 		"given up":          {edit: none, ahead: true, withoutBackup: true, elected: groups{1, 2, 3}, done: groups{1, 2, 3}, newLives: 1},
 		"unreadable":        {edit: none, unreadable: true, problem: "cannot be read"},
@@ -198,7 +200,7 @@ func TestWhichGroupsANodeRecovers(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			const shipped = 5e12 // ahead of the bubble's clock
 			n, newLives := newLastNode(3, c.edit), 0
-			d := Groups{At: n, FirstOfKV: []byte("kv")}
+			d := Groups{At: n}
 			d.CompareBackup = func(context.Context, []ops.Remains) (ops.BackupComparison, error) {
 				if c.unreadable {
 					return ops.BackupComparison{}, errors.New("down")
@@ -210,9 +212,6 @@ func TestWhichGroupsANodeRecovers(t *testing.T) {
 			d.PrepareBackup = func(context.Context, wire.GroupID, wire.Index) (bool, error) {
 				newLives++
 				return true, nil
-			}
-			if c.ownMachine {
-				d.CheckKV = func(context.Context, wire.GroupID, Query) error { return errors.New("its own") }
 			}
 
 			reply, err := d.Recover(testenv.Context(t, 10*time.Second), ops.LostGroups{
@@ -281,16 +280,18 @@ func TestAForcedReplacementWaitsOnlyForWhatCanBeMended(t *testing.T) {
 		reply  keepReply
 		unkept ids
 		fails  bool
+		accept bool
 	}{
 		"kept":        {unkept: ids{2}},
-		"own files":   {reply: keepReply{Failed: failed, OwnFiles: true}, unkept: ids{1, 2}},
-		"a full disk": {reply: keepReply{Failed: failed}, fails: true},
+		"own files":   {reply: keepReply{Failed: failed, OwnFiles: true}, fails: true},
+		"accepted":    {reply: keepReply{Failed: failed, OwnFiles: true}, accept: true, unkept: ids{1, 2}},
+		"a full disk": {reply: keepReply{Failed: failed}, accept: true, fails: true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			n := newLastNode(1, func(wire.GroupID, *ReplicaReport) {})
 			n.view.Topology.Nodes[1].State = catalog.NodeActive // node 2 is only down
 			n.keepReply = c.reply
-			unkept, err := KeepWherePossible(testenv.Context(t, time.Minute), n, 1, ids{1})
+			unkept, err := KeepWherePossible(testenv.Context(t, time.Minute), n, 1, ids{1}, c.accept)
 			if (err != nil) != c.fails || !slices.Equal(unkept, c.unkept) {
 				t.Errorf("%s: not kept at %v, %v", name, unkept, err)
 			}

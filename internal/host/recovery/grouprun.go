@@ -256,14 +256,24 @@ func (gs Groups) takeStep(ctx context.Context, r *rescue) {
 	case !r.initialPlanFits():
 		initial.err = refusal("its replicas have changed since they were compared with the backup: repeat the command")
 	default:
-		// Order the best survivor to lead. First is the command with which it begins its term. For
-		// a keyspace, that command raises the revision above those that were lost.
-		order := GroupOrder{initial.Group, latest.Survivors, gs.FirstOfKV, r.candidate.LogEnd()}
-		if initial.Keyspace != "" {
-			order.First = FirstOfKeyspace(initial.Backup.Revision, time.Now())
-		}
-		_, _ = leadGroupService.Call(ctx, gs.At, r.candidate.Node, order)
+		gs.orderToLead(ctx, r)
 	}
+}
+
+// orderToLead orders the best survivor to lead. In a keyspace or a group of kv, its term begins
+// with a command that raises the revision above those that were lost.
+func (gs Groups) orderToLead(ctx context.Context, r *rescue) {
+	order := GroupOrder{Group: r.initial.Group, Survivors: r.latest.Survivors, For: r.candidate.LogEnd()}
+	service := leadGroupService
+	switch {
+	case r.initial.Keyspace != "":
+		order.First = FirstOfKeyspace(r.initial.Backup.Revision, time.Now())
+	case r.initial.ownMachine:
+		service = leadOwnGroupService
+	default:
+		order.First = FirstOfKV(gs.At.View().Level(), time.Now())
+	}
+	_, _ = service.Call(ctx, gs.At, r.candidate.Node, order)
 }
 
 // initialPlanFits reports whether a new leader may still be forced on the basis of r.initial, the

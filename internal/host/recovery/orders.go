@@ -49,7 +49,7 @@ type Order struct {
 }
 
 // GroupOrder instructs a survivor to become the leader of a data group, and to begin its term with
-// the command First. For is the state that the order was planned for.
+// the command First, if there is one. For is the state that the order was planned for.
 type GroupOrder struct {
 	Group     wire.GroupID
 	Survivors []wire.NodeID

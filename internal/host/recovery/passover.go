@@ -260,15 +260,17 @@ func KeepReplaced(ctx context.Context, at CatalogNode, id wire.GroupID) error {
 }
 
 // KeepWherePossible is KeepReplaced for a replacement that a program forces, which must also work
-// while nodes are away. It asks only the nodes reached, and passes by those that can never set the
-// replica aside, because only the program's machine has the state. It returns the nodes that have a
-// replica, or may have one, and have not set it aside. Any other failure, such as a full disk, is
-// an error.
+// while nodes are away. It asks only the nodes reached, and returns those that have a replica, or
+// may have one, and have not set it aside.
+//
+// A node can never set its replica aside if only the program's machine has the state. That is an
+// error unless acceptLoss is set. Any other failure, such as a full disk, is always one.
 func KeepWherePossible(
 	ctx context.Context,
 	at CatalogNode,
 	id wire.GroupID,
 	reached []wire.NodeID,
+	acceptLoss bool,
 ) (unkept []wire.NodeID, _ error) {
 	g, found := at.View().FindGroup(id)
 	if !found || g.Deleted {
@@ -284,9 +286,14 @@ func KeepWherePossible(
 		}
 
 		reply := orderKeep(ctx, at, n, []passedover.Replica{{Group: id, Fate: passedover.Ends}})
-		if reply.OwnFiles {
+		switch {
+		case reply.OwnFiles && acceptLoss:
 			unkept = append(unkept, n)
-		} else if len(reply.Failed) > 0 {
+		case reply.OwnFiles:
+			return nil, tagWithGroup(id, refusal("only the files of the program's state machine at node %d hold the "+
+				"state of its replica, and a replacement erases them: go on from that replica with Host.Recover, "+
+				"or copy the files and pass AcceptLoss (--accept-loss)", n))
+		case len(reply.Failed) > 0:
 			return nil, tagWithGroup(id, refusal("node %d has not set aside its replica, which may have later "+
 				"writes (%.200s): fix that, or stop that node and keep its directory", n, reply.Why))
 		}

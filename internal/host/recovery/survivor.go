@@ -65,6 +65,8 @@ type Survivor struct {
 	// GivenUp and StoreGivenUp are like Gone and Store, for the directories of lost disks.
 	GivenUp      []wire.Directory
 	StoreGivenUp func([]wire.Directory) error
+	// Machine returns the state machine of a replica, or nil. The simulator leaves it nil.
+	Machine func(wire.GroupID) multiraft.StateMachine
 	// Keeper sets aside the replicas that a recovery passes over, and Kept is told of each new
 	// folder. Only the simulator, which has no files, leaves them nil.
 	Keeper *passedover.Keeper

@@ -23,19 +23,30 @@ func (a *Admin) ForceDeleteGroup(ctx context.Context, id wire.GroupID) error {
 	return a.CorrectErrorIfClosed(id, a.deleteGroup(ctx, id, Force))
 }
 
+// ReplaceOption is as in package flotilla.
+type ReplaceOption uint8
+
+// AcceptLoss sets Succession.AcceptLoss.
+const AcceptLoss ReplaceOption = 1
+
 // ForceReplaceGroup routes the keys of a group to a new, empty group of the same kind, and returns
 // the new group's id.
-func (a *Admin) ForceReplaceGroup(ctx context.Context, id wire.GroupID) (wire.GroupID, error) {
-	return a.SucceedGroup(ctx, id, Succession{})
+func (a *Admin) ForceReplaceGroup(ctx context.Context, id wire.GroupID, options ...ReplaceOption) (wire.GroupID, error) {
+	return a.SucceedGroup(ctx, id, Succession{AcceptLoss: slices.Contains(options, AcceptLoss)})
 }
 
 // ForceRestoreGroup is like ForceReplaceGroup, but the new group begins with the state in r, as for
 // ImportGroup.
-func (a *Admin) ForceRestoreGroup(ctx context.Context, id wire.GroupID, r io.Reader) (wire.GroupID, error) {
-	return a.SucceedGroup(ctx, id, Succession{State: r})
+func (a *Admin) ForceRestoreGroup(
+	ctx context.Context,
+	id wire.GroupID,
+	r io.Reader,
+	options ...ReplaceOption,
+) (wire.GroupID, error) {
+	return a.SucceedGroup(ctx, id, Succession{State: r, AcceptLoss: slices.Contains(options, AcceptLoss)})
 }
 
-// Succession says how SucceedGroup replaces a group. Each field may be nil, and an error from a
+// Succession says how SucceedGroup replaces a group. Each field may be zero, and an error from a
 // function stops the replacement.
 type Succession struct {
 	// State is what the successor begins with, as for ImportGroup. Without it, that is empty.
@@ -45,6 +56,8 @@ type Succession struct {
 	// Confirm is called before the keys are routed to the successor, and again before the old group
 	// is deleted.
 	Confirm func(context.Context) error
+	// AcceptLoss goes on even if only the files of a program's machine hold a replica's state.
+	AcceptLoss bool
 }
 
 // SucceedGroup creates a successor of group id, routes the keys to it, and deletes the old group.
@@ -59,24 +72,32 @@ func (a *Admin) SucceedGroup(ctx context.Context, id wire.GroupID, how Successio
 		return 0, err
 	}
 
+	keep := func() error {
+		if a.s.cfg.KeepReplaced == nil {
+			return nil
+		}
+		return a.s.cfg.KeepReplaced(ctx, id, how.AcceptLoss)
+	}
+	// If a replica cannot be set aside, refuse before there is a successor.
+	if err := keep(); err != nil {
+		return 0, err
+	}
+
 	old, _ := v.FindGroup(id)
 	successor, err := a.createSuccessor(ctx, old.Kind, how.State)
 	if err != nil {
 		return 0, err
 	}
 
-	// The old group may take writes until its keys have moved, so its replicas are set aside at
-	// both steps. The second time adds nothing unless they have changed.
+	// The old group may take writes until its keys have moved, so its replicas are set aside again
+	// at both steps. That adds nothing unless they have changed.
 	confirmAndKeep := func() error {
 		if how.Confirm != nil {
 			if err := how.Confirm(ctx); err != nil {
 				return err
 			}
 		}
-		if a.s.cfg.KeepReplaced == nil {
-			return nil
-		}
-		return a.s.cfg.KeepReplaced(ctx, id)
+		return keep()
 	}
 	if how.Prepare != nil {
 		err = how.Prepare(ctx, successor)
@@ -133,9 +154,10 @@ func handOverShards(v *catalog.View, from, to wire.GroupID) (catalog.Change, err
 	}
 	if len(change.Claims) == 0 {
 		return nil, &wire.Error{
-			Code:   wire.CodeConflict,
-			Group:  from,
-			Detail: "no keys are routed to it, so it needs no successor: use `flotilla group delete --unsafe-force`",
+			Code:  wire.CodeConflict,
+			Group: from,
+			Detail: "no keys are routed to it, so it cannot have a successor: " +
+				"if it has lost its quorum, use Host.Recover or `flotilla cluster recover`",
 		}
 	}
 	return change, nil

@@ -85,8 +85,8 @@ type Config struct {
 	// changes nothing.
 	CheckClosable func(context.Context, wire.GroupID) error
 	// KeepReplaced has the nodes set aside their replicas of a group that is being replaced. An
-	// error stops the replacement. May be nil.
-	KeepReplaced func(context.Context, wire.GroupID) error
+	// error stops the replacement. acceptLoss is as in Succession. May be nil.
+	KeepReplaced func(ctx context.Context, id wire.GroupID, acceptLoss bool) error
 	// AdmitKeyspace returns an error if the disks have no space for another keyspace. May be nil.
 	AdmitKeyspace func(context.Context) error
 	// Overdue is called once a node has been down for so long that its replicas are rebuilt

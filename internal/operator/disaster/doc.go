@@ -25,6 +25,7 @@
 //	heartbeat.go  refusing to give up nodes whose heartbeat in the backup goes on (server/backup/DESIGN.md#the-heartbeat)
 //	unreadable.go  refusing to go on without a backup that cannot be read
 //	stalled.go  refusing to give up a node for nothing while a group needs its replica
+//	ownmachines.go  refusing the plan of a node that is too old for a program's own state machines
 //	cautions.go  notes on what the plan cannot show
 //	recover.go  the steps
 //	floor.go    step 3

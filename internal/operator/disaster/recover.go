@@ -84,7 +84,7 @@ func Recover(ctx context.Context, c *client.Client, q Request) (Result, error) {
 	}
 	// These refusals come after the check of the heartbeat, although that takes a while. They
 	// advise --without-backup, which skips it.
-	if err := cmp.Or(r.unreadable, r.checkReadable(), r.checkStalled(ctx)); err != nil {
+	if err := cmp.Or(r.checkOwnMachines(), r.unreadable, r.checkReadable(), r.checkStalled(ctx)); err != nil {
 		return r.Result, &RefusedPlanError{err}
 	}
 	if q.DryRun {
@@ -253,11 +253,7 @@ func (r *run) recoverGroups(ctx context.Context) {
 
 	running.Go(func() {
 		for _, g := range emptied {
-			reply, err := call(ctx, r, ops.RecoverGroup, ops.LostGroup{Group: g.Group, AcceptEmpty: true})
-			g.Done, g.Successor = err == nil, reply.Successor
-			if err != nil {
-				g.Problem = err.Error()
-			}
+			r.replaceByEmpty(ctx, g)
 		}
 	})
 	if len(restored) > 0 {
@@ -295,66 +291,38 @@ func (r *run) countRecovered() {
 // request until every group is Done or has a Problem. It gives up after a whole timeout in which no
 // group has finished and the node's listing of the backup has not advanced.
 func (r *run) recoverInPlace(ctx context.Context, groups []*ops.GroupRecovery) {
-	waiting := map[wire.GroupID]*ops.GroupRecovery{}
-	for _, g := range groups {
-		waiting[g.Group] = g
-	}
-
-	problem := "its recovery has begun, and continues when you repeat the command"
-	for lastProgress := time.Now(); len(waiting) > 0 && time.Since(lastProgress) < r.request.Timeout; {
-		q := ops.LostGroups{WithoutBackup: r.request.WithoutBackup, From: r.place}
-		for id := range waiting {
-			q.Groups = append(q.Groups, id)
-		}
-
-		slices.Sort(q.Groups)
+	ops.RecoverInPlace(groups, r.request.Timeout, func(ids []wire.GroupID) (reply ops.GroupPlans, listed bool, err error) {
+		q := ops.LostGroups{Groups: ids, WithoutBackup: r.request.WithoutBackup, From: r.place}
 		// The node lists the backup first, to compare it with the survivors. Until it has finished,
 		// reply.Listed is the number of objects listed so far, and WhileListing repeats the
 		// request.
-		var reply ops.GroupPlans
-		err := saved.WhileListing(ctx, r.request.Timeout, func() (_ uint64, err error) {
+		err = saved.WhileListing(ctx, r.request.Timeout, func() (_ uint64, err error) {
 			reply, err = call(ctx, r, ops.RecoverGroups, q)
 			// With WithoutBackup the node recovers the groups without waiting for its listing of
 			// the backup. Returning 0 tells WhileListing not to wait either.
 			if q.WithoutBackup {
 				return 0, err
 			}
-			if reply.Listed > 0 {
-				lastProgress = time.Now()
-			}
+			listed = listed || reply.Listed > 0
 			return reply.Listed, err
 		})
-		if err != nil {
-			problem = fmt.Sprintf("%s (%v)", problem, err)
-			break
-		}
-
-		if takeResults(waiting, reply.Groups) {
-			lastProgress = time.Now()
-		}
-	}
-	for _, g := range waiting {
-		g.Problem = problem
-	}
+		return reply, listed, err
+	})
 }
 
-// takeResults copies a node's results into the waiting groups, and removes from waiting those that
-// are Done or have a Problem. It reports whether it has removed any.
-func takeResults(waiting map[wire.GroupID]*ops.GroupRecovery, results []ops.GroupRecovery) (anyEnded bool) {
-	for _, latest := range results {
-		g := waiting[latest.Group]
-		if g == nil {
-			continue
-		}
-		g.Done = latest.Done
-		g.Problem = latest.Problem
-		g.NewIncarnation = g.NewIncarnation || latest.NewIncarnation
-		if g.Done || g.Problem != "" {
-			delete(waiting, latest.Group)
-			anyEnded = true
-		}
+// replaceByEmpty has a group without a replica replaced by an empty one.
+func (r *run) replaceByEmpty(ctx context.Context, g *ops.GroupRecovery) {
+	q := ops.LostGroup{Group: g.Group, AcceptEmpty: true}
+	reply, err := call(ctx, r, ops.RecoverGroup, q)
+	// A node of version 0.10 cannot read AcceptLoss, so it is sent only after a refusal.
+	if r.request.AcceptLoss && wire.CodeOf(err) == wire.CodeUnsafe {
+		q.AcceptLoss = true
+		reply, err = call(ctx, r, ops.RecoverGroup, q)
 	}
-	return anyEnded
+	g.Done, g.Successor = err == nil, reply.Successor
+	if err != nil {
+		g.Problem = err.Error()
+	}
 }
 
 // incompleteError returns an *IncompleteError with the data groups that are not Done, or nil if all

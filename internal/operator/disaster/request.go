@@ -48,8 +48,9 @@ type Request struct {
 	// WithoutBackup recovers from the survivors' state even if the backup has later writes, or
 	// cannot be read. It also accepts the loss of the restrictions that cannot be taken from there.
 	WithoutBackup bool
-	// AcceptLoss goes on in spite of two losses that no repetition avoids: the restrictions that a
-	// damaged catalog had or that the cluster rejects, and the replicas that a StalledError names.
+	// AcceptLoss goes on in spite of the losses that no repetition avoids: the restrictions that a
+	// damaged catalog had or that the cluster rejects, the replicas that a StalledError names, and
+	// the files of a program's machine whose group AcceptEmpty replaces.
 	AcceptLoss bool
 	// Timeout bounds each request to the cluster. Zero means a minute.
 	Timeout time.Duration

@@ -5,7 +5,6 @@ package disaster_test
 import (
 	"errors"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -57,21 +56,26 @@ func TestARestartedSurvivorIsRecoveredThroughANodeWithoutAReplica(t *testing.T) 
 	})
 }
 
-// otherMachine understands no query of package kv.
+// otherMachine holds a machine of package kv, but understands none of its queries or commands.
 type otherMachine struct{ flotilla.StateMachine }
 
 func (otherMachine) Query([]byte) ([]byte, error) { return nil, errors.New("an unknown query") }
 
-func TestAnotherMachineIsRefusedThroughANodeWithoutAReplica(t *testing.T) {
+func (otherMachine) Apply([]flotilla.Command) ([][]byte, error) {
+	return nil, errors.New("an unknown command")
+}
+
+func TestAnotherMachineIsRecoveredThroughANodeWithoutAReplica(t *testing.T) {
 	wrap := func(c *flotilla.Config) {
 		c.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return otherMachine{kv.New()} }
 	}
 	onSiteWith(t, etcdtest.Options{Nodes: 5, Host: wrap}, level.Top, func(t *testing.T, s *site) {
 		s.awaitHealthy()
-		_, admin, q := s.restartLastReplica()
+		survivor, admin, q := s.restartLastReplica()
 		_, err := disaster.Recover(s.ctx, admin, q)
-		if err == nil || !strings.Contains(err.Error(), "salvage.Save") {
-			t.Errorf("the recovery ends with: %v", err)
+		testenv.Must(t, err)
+		if replica, _ := s.Node(survivor).Host.Replica(1); replica.Err != nil || replica.Leader == 0 {
+			t.Errorf("the survivor has the leader %d, and the error %v", replica.Leader, replica.Err)
 		}
 	})
 }

@@ -93,21 +93,11 @@ func (r *run) findStalled(st *client.Status) *StalledError {
 		votersOf[g.ID] = g.Voters
 	}
 
+	named := slices.Concat(r.lostRequest.Nodes, r.LostDisks)
 	var stalled StalledError
 	for i := range r.Groups {
 		g := &r.Groups[i]
-		var givenUp []wire.NodeID
-		remaining := 0
-		for _, n := range votersOf[g.Group] {
-			switch {
-			case slices.Contains(alreadyLost, n):
-			case slices.Contains(r.lostRequest.Nodes, n), slices.Contains(r.LostDisks, n):
-				givenUp = append(givenUp, n)
-			default:
-				remaining++
-			}
-		}
-		if g.Problem != "" && len(givenUp) > 0 && 2*remaining > len(votersOf[g.Group]) {
+		if givenUp := g.StalledVoters(votersOf[g.Group], named, alreadyLost); len(givenUp) > 0 {
 			stalled.Nodes = append(stalled.Nodes, givenUp...)
 			stalled.Groups = append(stalled.Groups, g.Name())
 		}

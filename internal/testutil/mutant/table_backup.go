@@ -64,16 +64,6 @@ var backupFaults = []Mutant{
 		}},
 	},
 	{
-		Name:   "replaying-survivor-not-asked",
-		Breaks: "a node without a replica cannot recover a group of kv whose last replica has restarted",
-		Killer: "internal/operator/disaster TestARestartedSurvivorIsRecoveredThroughANodeWithoutAReplica",
-		Edits: []Edit{{
-			"server/recovery.go",
-			`err := kvgroup.Check(ctx, id, askSource)`,
-			`if FAULT { askSource = t.host().Group(id).QueryStale }; err := kvgroup.Check(ctx, id, askSource)`,
-		}},
-	},
-	{
 		Name:   "stale-replica-shipped",
 		Breaks: "a replica without a quorum gives a new life of the backup its first base",
 		Killer: "server/backup TestBackupIsComparedWithTheSurvivor",

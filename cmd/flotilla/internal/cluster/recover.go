@@ -38,7 +38,8 @@ func recoverySourceFlags() []cli.Flag {
 	return append([]cli.Flag{
 		cmdline.Toggle("accept-empty", "replace a group of kv that has no replica left by an empty one"),
 		cmdline.Toggle("accept-loss",
-			"go on without the restrictions that a damaged catalog had or the cluster rejects, or without a replica that a group needs"),
+			"go on without the restrictions that a damaged catalog had or the cluster rejects, without a replica that a group needs, "+
+				"or without the files of a program's state machine that --accept-empty erases"),
 		cmdline.Toggle("without-backup",
 			"use only the survivors' data, even if the backup has more; restrictions that cannot be taken from it are lost"),
 	}, backup.OwnSourceFlags()...)

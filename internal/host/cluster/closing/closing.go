@@ -140,10 +140,11 @@ type closeFailure struct {
 
 // asError returns the error that tells the operator why group id is not closed, and what to do.
 func (f closeFailure) asError(id wire.GroupID) error {
-	next := "bring its nodes back, or delete it by force (--unsafe-force) if they are stopped for good"
+	next := "bring its nodes back; if they are lost for good, `flotilla cluster recover` or Host.Recover continues " +
+		"from a surviving replica, while --unsafe-force erases that too"
 	if f.stateless {
-		next = "a replica has lost its state: make all nodes reachable and let transfers finish; use --unsafe-force only if that " +
-			"does not help, or if the missing nodes are stopped for good"
+		next = "a replica has lost its state: make all nodes reachable and let transfers finish; if that does " +
+			"not help, " + next
 	}
 	if f.uncertain {
 		return &wire.Error{

@@ -10,8 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"go.etcd.io/bbolt"
-
 	"flotilla"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -248,7 +246,7 @@ func TestSalvageNeedsTheFilesOfAMachineWithoutCopies(t *testing.T) {
 }
 
 // Only the files of the machines have the state, so the nodes cannot set it aside.
-func TestCopiedMachineFileOutlastsAForcedReplacement(t *testing.T) {
+func TestForcedReplacementErasesAMachinesFilesOnlyIfAccepted(t *testing.T) {
 	withBlobs(t, func(t *testing.T, c *blobCluster) {
 		configure := c.change
 		c.change = func(cfg *flotilla.Config) {
@@ -262,21 +260,19 @@ func TestCopiedMachineFileOutlastsAForcedReplacement(t *testing.T) {
 			}
 		}
 		c.fill()
-		path := filepath.Join(t.TempDir(), "copy.db")
-		check(t, c.machines[1].db.View(func(tx *bbolt.Tx) error { return tx.CopyFile(path, 0o600) }))
-		_, err := c.hosts[1].Admin().ForceReplaceGroup(t.Context(), 1)
-		check(t, err)
+		h := c.hosts[1]
+		next := h.View().NextGroupID()
+		_, err := h.Admin().ForceReplaceGroup(t.Context(), 1)
+		if flotilla.CodeOf(err) != flotilla.CodeUnsafe || h.View().NextGroupID() != next {
+			t.Fatalf("the replacement ends with %v, and the cluster has the groups %v", err, h.Groups())
+		}
+		c.store(1)
+		c.awaitState()
 
-		// This is the known gap.
+		_, err = h.Admin().ForceReplaceGroup(t.Context(), 1, flotilla.AcceptLoss)
+		check(t, err)
 		for id, m := range c.machines {
 			eventually(t, "node "+id.String()+" erases the state", func() bool { return !m.HasState() })
-		}
-
-		copied, err := openBlobs(path)
-		check(t, err)
-		defer copied.db.Close()
-		if got, err := copied.Query(nil); err != nil || string(got) != blobSummary(c.stored, smallBlob) {
-			t.Errorf("the copy has %s: %v", got, err)
 		}
 	})
 }

@@ -50,7 +50,11 @@ func TypeOf(m multiraft.StateMachine) MachineType {
 // themselves, and at most depth wrappers deep.
 func typeOf(v reflect.Value, depth int) MachineType {
 	for v.Kind() == reflect.Pointer || v.Kind() == reflect.Interface {
-		v = v.Elem()
+		if v.Kind() == reflect.Pointer && v.IsNil() {
+			v = reflect.Zero(v.Type().Elem()) // the machine may set the field later
+		} else {
+			v = v.Elem()
+		}
 	}
 	if v.Kind() != reflect.Struct || depth < 0 {
 		return OwnMachine

@@ -102,7 +102,7 @@ func (r *run) planGroups(ctx context.Context) error {
 	for i := range r.Groups {
 		g := &r.Groups[i]
 		if g.From == ops.FromEmpty && g.Problem == "" && !r.request.AcceptEmpty {
-			g.Problem = "no replica is left of this group of kv: --accept-empty replaces it by an empty one"
+			g.Problem = "no replica is left of this group: --accept-empty replaces it by an empty one"
 		}
 	}
 	r.note(r.passedOverNotes()...)

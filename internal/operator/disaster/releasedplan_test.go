@@ -1,0 +1,19 @@
+package disaster
+
+import (
+	"testing"
+
+	"flotilla/internal/admin/ops"
+)
+
+func TestPlanOfAnOldNodeForAnOwnMachineIsRefused(t *testing.T) {
+	for problem, isRefused := range map[string]bool{
+		"no replica is left": false,
+		"its state machine is the program's own, which cannot be recovered in place: stop the nodes": true,
+	} {
+		r := run{Groups: []ops.GroupRecovery{{Group: 1}, {Group: 2, Problem: problem}}}
+		if err := r.checkOwnMachines(); (err != nil) != isRefused {
+			t.Errorf("with the problem %q: %v", problem, err)
+		}
+	}
+}

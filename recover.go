@@ -6,8 +6,8 @@ import "context"
 type Lost struct {
 	// Nodes are removed from the cluster, and their ids are refused from then on.
 	Nodes []NodeID
-	// Disks are the nodes that stay members, and wait on an empty data directory or on an older copy
-	// (Health.Waiting). One that has joined is left alone.
+	// Disks are the nodes that stay members, and wait on an empty data directory or on an older
+	// copy (Health.Waiting). One that has joined is left alone.
 	Disks []NodeID
 }
 

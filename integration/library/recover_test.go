@@ -35,7 +35,7 @@ func (c *testCluster) useStrictCounters() {
 // loseNodes kills the nodes, and waits until the others have noticed.
 func (c *testCluster) loseNodes(ids ...flotilla.NodeID) {
 	c.t.Helper()
-	time.Sleep(2 * time.Second) // the replicas catch up, and the peers store each other's generations
+	time.Sleep(2 * time.Second) // the replicas catch up, and the nodes store their generations
 	for _, id := range ids {
 		check(c.t, c.hosts[id].Kill())
 		delete(c.hosts, id)

@@ -25,7 +25,7 @@ var formatOf = map[string]string{
 	"internal/host/starts.format":                       "starts",
 	"internal/host/replica/hashcheck.checkLogFormat":    "checks",
 	"internal/host/replica/machinestate.restoresFormat": "restores",
-	"kv.commandVersion":                                 "kv command",
+	"internal/format/kvwire.Version":                    "kv command",
 	"kv.stateVersion":                                   "kv state",
 	"kv/ledger.version":                                 "ledger",
 	"mvcc/internal/tree.magic":                          "keyspace file",

@@ -65,6 +65,7 @@ var wordlessMatches = map[string]string{
 	"internal/admin/status/causes/wording.go detail":          "shortens a chain of errors at its colons",
 	"cmd/flotilla/internal/backup/past.go withRevisionFlag":   "replaces a flag by the one that the running command has",
 	"internal/operator/helm/release.go await":                 "logs a reason once",
+	"internal/host/recovery/programtext.go rewording":         "replaces the command's flags by the fields of Host.Recover",
 	"server/link/compare.go notef":                            "lists a note once",
 	"server/link/compare.go sameAs":                           "compares two results of one step in one process",
 	"internal/operator/failover/canvass.go amend":             "lists a note once",

@@ -63,7 +63,7 @@ func (p Program) Recover(ctx context.Context, lost ops.LostNodes) (Outcome, erro
 	}
 	for _, g := range groups {
 		if !g.Done {
-			g.Problem = rewording.Replace(g.Problem)
+			g.Problem = reword(g.Problem)
 			out.Failed = append(out.Failed, *g)
 		} else if g.From == ops.FromSurvivor {
 			out.Recovered = append(out.Recovered, *g)
@@ -73,17 +73,11 @@ func (p Program) Recover(ctx context.Context, lost ops.LostNodes) (Outcome, erro
 }
 
 // check returns the plan for group 0, or the reason to refuse the whole recovery.
-func (p Program) check(ctx context.Context, lost ops.LostNodes) (plan ops.Recovery, err error) {
+func (p Program) check(ctx context.Context, lost ops.LostNodes) (ops.Recovery, error) {
 	if err := p.checkNoBackup(); err != nil {
-		return plan, err
+		return ops.Recovery{}, err
 	}
-	if len(lost.Nodes)+len(lost.Disks) > 0 {
-		plan, err = Plan(ctx, p.At, lost)
-	} else if err = p.catchUp(ctx); err != nil {
-		err = refusal("group 0 has no leader (%v): start what can come back, and name what is lost", err)
-	} else {
-		plan = ops.Recovery{Done: true, Survivors: remainingNodes(p.At.View(), nil)}
-	}
+	plan, err := p.planCatalog(ctx, lost)
 	if err != nil {
 		return plan, err
 	}
@@ -99,6 +93,17 @@ func (p Program) check(ctx context.Context, lost ops.LostNodes) (plan ops.Recove
 		return plan, nil
 	}
 	return plan, p.checkStalled(ctx, lost, &plan)
+}
+
+// planCatalog returns the plan for group 0. If nothing is named as lost, that group must work.
+func (p Program) planCatalog(ctx context.Context, lost ops.LostNodes) (ops.Recovery, error) {
+	if len(lost.Nodes)+len(lost.Disks) > 0 {
+		return Plan(ctx, p.At, lost)
+	}
+	if err := p.catchUp(ctx); err != nil {
+		return ops.Recovery{}, refusal("group 0 has no leader (%v): start what can come back, and name what is lost", err)
+	}
+	return ops.Recovery{Done: true, Survivors: remainingNodes(p.At.View(), nil)}, nil
 }
 
 // checkNoBackup refuses a cluster whose groups must be compared with a backup. Only the command has

@@ -27,13 +27,15 @@ var rewording = strings.NewReplacer(
 	"repeat the command", "repeat the call",
 )
 
+func reword(text string) string { return rewording.Replace(text) }
+
 func rewordError(err error) error {
 	e, ok := errors.AsType[*wire.Error](err)
 	if !ok {
 		return err
 	}
 	reworded := *e
-	reworded.Detail = rewording.Replace(e.Detail)
+	reworded.Detail = reword(e.Detail)
 	return &reworded
 }
 

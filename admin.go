@@ -141,29 +141,36 @@ func (a *Admin) DeleteGroup(ctx context.Context, id GroupID) error {
 
 // ForceDeleteGroup deletes a group without closing it, so it also works for a group that has no
 // majority. Replicas that still run but are cut off from group 0 may go on acknowledging writes,
-// and those writes are lost.
+// and those writes are lost. Surviving replicas are erased, and nothing is set aside. To go on from
+// them, use Host.Recover.
 func (a *Admin) ForceDeleteGroup(ctx context.Context, id GroupID) error {
 	return a.impl().ForceDeleteGroup(ctx, id)
 }
 
 // ForceReplaceGroup routes the keys of a group to a new, empty group of the same kind, and returns
 // the new group's id. It then deletes the old group, as ForceDeleteGroup does. It is meant for a
-// group that has no replica left.
+// group that has no replica left. If one is left, Host.Recover goes on from it.
 //
-// The running nodes first set their replicas aside, and the call fails if one has no space for
-// that. A replica is not kept if its node is down, or if only the files of a Durable machine have
-// its state. Copy those files first.
+// The running nodes first set their replicas aside, and the call fails with CodeUnsafe if one has
+// no space for that. It also fails if only the files of a Durable machine hold a replica's state,
+// unless they are in a directory that the node owns, or options has AcceptLoss. A replica is not
+// kept if its node is down, so copy that node's directory first.
 //
 // It is not atomic. After CodeUnknownOutcome, one of the two groups may be left without any keys
 // routed to it. That group can be deleted.
-func (a *Admin) ForceReplaceGroup(ctx context.Context, id GroupID) (GroupID, error) {
-	return a.impl().ForceReplaceGroup(ctx, id)
+func (a *Admin) ForceReplaceGroup(ctx context.Context, id GroupID, options ...ReplaceOption) (GroupID, error) {
+	return a.impl().ForceReplaceGroup(ctx, id, replaceOptions(options)...)
 }
 
 // ForceRestoreGroup is like ForceReplaceGroup, but the new group begins with the state in r, as for
 // ImportGroup.
-func (a *Admin) ForceRestoreGroup(ctx context.Context, id GroupID, r io.Reader) (GroupID, error) {
-	return a.impl().ForceRestoreGroup(ctx, id, r)
+func (a *Admin) ForceRestoreGroup(
+	ctx context.Context,
+	id GroupID,
+	r io.Reader,
+	options ...ReplaceOption,
+) (GroupID, error) {
+	return a.impl().ForceRestoreGroup(ctx, id, r, replaceOptions(options)...)
 }
 
 // JoinToken returns a secret that lets one node without a certificate join within ten minutes. It
@@ -204,7 +211,7 @@ func (a *Admin) UndrainNode(ctx context.Context, id NodeID) error {
 //
 // With Gently, the node is "leaving" until its replicas have moved away, which continues after the
 // call returns. If a group would lose its majority, the error is CodeUnsafe. With Force, the node
-// is removed immediately, and such a group stays without a majority.
+// is removed immediately, and such a group stays without a majority until Host.Recover.
 func (a *Admin) RemoveNode(ctx context.Context, id NodeID, how Removal) error {
 	return a.impl().RemoveNode(ctx, id, steward.Removal(how))
 }

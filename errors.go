@@ -55,7 +55,7 @@ var (
 	// ErrDamaged may be returned, wrapped or not, by an Apply that finds its stored state corrupt.
 	// The replica goes out of service. If the other voters have a majority, the machine is closed
 	// and a new replica gets its state from them. If the error also wraps ErrReopen, the node first
-	// tries to rebuild the state from its own snapshot and log.
+	// tries to rebuild the state from its own snapshot and log. See also DiskMachine.
 	ErrDamaged = repair.ErrDamaged
 )
 
@@ -79,7 +79,8 @@ var ErrCompacted = wire.ErrCompacted
 // The replica goes out of service, and the running node starts it again: it calls the constructor,
 // and brings the new machine up to date from the local snapshot and log. The earlier machine is not
 // called again and not closed. So a Durable machine whose state is damaged should set that state
-// aside, and report an applied index of 0.
+// aside, and report an applied index of 0. A DiskMachine is released first, and leaves that to the
+// node by wrapping ErrDamaged too.
 //
 // Only if the snapshot and log do not suffice is the replica rebuilt from its peers. A keyspace's
 // replica repairs its file with their help, or fetches a snapshot from one of them. A machine with

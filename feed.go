@@ -2,7 +2,10 @@ package flotilla
 
 import (
 	"context"
+	"fmt"
 	"iter"
+	"strconv"
+	"strings"
 
 	"flotilla/internal/host/feed"
 )
@@ -12,14 +15,24 @@ import (
 // program may store it or give it to a client. Two cursors are equal if they name the same place.
 //
 // The zero Cursor is the very beginning of any group, before its first command.
-type Cursor struct{ at feed.Cursor }
+type Cursor struct {
+	at feed.Cursor
+	// restore is the group's restore mark. EnsureGroup can create a group again that a restore has
+	// lost, and the new log then has the same indexes and terms.
+	restore uint64
+}
 
 // Index returns the index of the entry after which c stands. It compares with Result.Index and
 // Command.Index, but only within one group and only until a recovery.
 func (c Cursor) Index() Index { return c.at.Index }
 
 // String returns the text form of c, which is short and safe in a URL.
-func (c Cursor) String() string { return c.at.String() }
+func (c Cursor) String() string {
+	if c.restore == 0 {
+		return c.at.String()
+	}
+	return fmt.Sprintf("%v-%d", c.at, c.restore)
+}
 
 // MarshalText returns the text form of c. It never fails.
 func (c Cursor) MarshalText() ([]byte, error) { return []byte(c.String()), nil }
@@ -27,11 +40,18 @@ func (c Cursor) MarshalText() ([]byte, error) { return []byte(c.String()), nil }
 // UnmarshalText sets c from its text form. It refuses malformed or empty text, and then leaves c as
 // it was.
 func (c *Cursor) UnmarshalText(text []byte) error {
-	at, err := feed.ParseCursor(string(text))
-	if err == nil {
-		c.at = at
+	place, mark, _ := strings.Cut(string(text), "-")
+	at, err := feed.ParseCursor(place)
+	parsed := Cursor{at: at}
+	if at != (feed.Cursor{}) {
+		// A mark that is no number fails the comparison with String below.
+		parsed.restore, _ = strconv.ParseUint(mark, 10, 64)
 	}
-	return err
+	if err != nil || parsed.String() != string(text) {
+		return fmt.Errorf("%.80q is not a cursor", text)
+	}
+	*c = parsed
+	return nil
 }
 
 // Change is one committed entry of a group's log.
@@ -55,7 +75,10 @@ type Change struct {
 // The codes CodeBadRequest and CodeConflict have the same further meanings as for Changes.
 func (g *Group) QueryAt(ctx context.Context, request []byte) ([]byte, Cursor, error) {
 	answer, at, err := g.impl().QueryAt(ctx, request)
-	return answer, Cursor{at}, err
+	if err != nil {
+		return answer, Cursor{}, err
+	}
+	return answer, Cursor{at, g.impl().RestoreMark()}, nil
 }
 
 // Changes yields the committed commands after a cursor, in order, one Change for each entry that
@@ -83,10 +106,16 @@ func (g *Group) QueryAt(ctx context.Context, request []byte) ([]byte, Cursor, er
 // minutes at most, so that there is time to load the state. Other nodes keep nothing for a reader.
 func (g *Group) Changes(ctx context.Context, after Cursor) iter.Seq2[Change, error] {
 	return func(yield func(Change, error) bool) {
+		restore := g.impl().RestoreMark()
+		if after.at.Group == g.ID() && after != (Cursor{}) && after.restore != restore {
+			yield(Change{}, fmt.Errorf("group %d: the cursor %v is from before a restore: %w", g.ID(), after, ErrCompacted))
+			return
+		}
 		for commands, err := range g.impl().Changes(ctx, after.at) {
 			change := Change{Commands: commands}
 			if err == nil {
 				change.Cursor.at = feed.Cursor{Group: g.ID(), Index: commands[0].Index, Term: commands[0].Term}
+				change.Cursor.restore = restore
 			}
 			if !yield(change, err) {
 				return

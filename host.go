@@ -173,10 +173,9 @@ func (h *Host) ReportDamage(id GroupID, cause error) { h.impl().ReportDamage(id,
 // loses nothing. It leaves alone a node that does not need it, and may be repeated.
 //
 // If group 0 has no quorum without those directories, it goes on from the best remaining replica,
-// and may lose its last changes. Any other group that has lost its majority stays without a leader.
-// Its remaining replicas may have the latest writes. Admin.ForceRestoreGroup replaces it and sets
-// those aside, except for the files of a Durable machine: copy them first.
-// `flotilla cluster recover --lost-disk` also brings keyspaces and groups of kv back.
+// and may lose its last changes. Any other group that has lost its majority keeps its remaining
+// replicas, but stays without a leader until you call Recover. Recover with Lost.Disks does both
+// steps, so prefer it.
 func (h *Host) GiveUpDisks(ctx context.Context, nodes ...NodeID) error {
 	return h.impl().GiveUpDisks(ctx, nodes...)
 }

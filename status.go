@@ -137,7 +137,7 @@ type Health struct {
 	Refused, Refusing []NodeID
 	// Waiting are the nodes that run without the data directory that the cluster knows, and that
 	// this node has not admitted, because a group may need that directory for its majority. Restart
-	// them on it, or see Host.GiveUpDisks. A node that waits lists itself.
+	// them on it, or see Host.Recover. A node that waits lists itself.
 	Waiting []NodeID
 	// Flapping are the peers that keep restarting or losing their connection. This node hands them
 	// no leadership until they stay up.

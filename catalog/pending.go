@@ -129,6 +129,7 @@ func (g *Group) equal(o *Group) bool {
 		g.Tenant == o.Tenant &&
 		g.Standby.Equal(o.Standby) &&
 		g.Founding == o.Founding &&
+		g.SavedIndex == o.SavedIndex &&
 		equalLists(g.FormerBackups, o.FormerBackups) &&
 		g.Machine == o.Machine &&
 		g.Last.equal(&o.Last) &&

@@ -62,6 +62,7 @@ func TestEveryFieldOfAGroupIsCompared(t *testing.T) {
 		[]Follower{{Life: 1}},
 		"plain",
 		1,
+		1,
 	})
 	for i := range full.NumField() {
 		var g Group

@@ -9,6 +9,7 @@
 //	lifecycle_test.go  opening, releasing, measuring and erasing
 //	damage_test.go     machines that fail
 //	aside_test.go      setting directories aside, and salvage
+//	recovery_test.go   a recovery that passes over a directory
 //	config_test.go     validation, and each kind's Vet
 //	move_test.go       moving a kind to DiskKinds and back
 package diskkinds

@@ -63,10 +63,14 @@ func TestEnsureGroupAfterARestore(t *testing.T) {
 		check(t, c.Node(1).Admin().DeleteGroup(t.Context(), deleted))
 		add(t, c.Node(1), saved, 10)
 		backup := c.Backup()
+		before, _ := c.Node(1).Replica(saved)
 		check(t, ensure(lost))
 		add(t, c.Node(1), lost, 10)
 
 		c.Restore(backup)
+		if row, _ := c.Node(1).View().FindGroup(saved); row.SavedIndex != before.Applied {
+			t.Errorf("the catalog has the saved index %d, want %d", row.SavedIndex, before.Applied)
+		}
 		c.Restore(c.Backup())
 		for id, want := range map[flotilla.GroupID]uint64{saved: 11, lost: 1, unused: 1} {
 			check(t, ensure(id))
@@ -116,5 +120,39 @@ func TestReaderOfCommandsNoticesARestore(t *testing.T) {
 		restore(newer)
 		restore(older)
 		restore(older)
+	})
+}
+
+// The second group 7 has the same indexes and terms as the one that the restore has lost.
+func TestCursorOfALostGroupDoesNotFitItsNamesake(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, 1, withShards())
+		backup := c.Backup()
+		var earlier []flotilla.Cursor
+		for range 3 {
+			check(t, c.Node(1).Admin().EnsureGroup(t.Context(), 7, "shard", nil))
+			g := c.Node(1).Group(7)
+			add(t, c.Node(1), 7, 1)
+			_, taken, err := g.QueryAt(t.Context(), nil)
+			check(t, err)
+			var stored flotilla.Cursor
+			check(t, stored.UnmarshalText([]byte(taken.String())))
+			add(t, c.Node(1), 7, 1)
+
+			firstError := func(after flotilla.Cursor) (first error) {
+				for _, first = range g.Changes(t.Context(), after) {
+					break
+				}
+				return first
+			}
+			check(t, firstError(stored))
+			for _, old := range earlier {
+				if err := firstError(old); !errors.Is(err, flotilla.ErrCompacted) {
+					t.Fatalf("the cursor %v of a lost group: %v", old, err)
+				}
+			}
+			earlier = append(earlier, stored)
+			c.Restore(backup)
+		}
 	})
 }

@@ -39,6 +39,7 @@ func (h *Host) openCalls(context.Context) error {
 	h.calls = peerrpc.New(h.NodeID(), h.transport.Forward)
 	h.calls.Guard = h.guard
 	positionService.Serve(h.calls, h.servePosition)
+	catchUpService.Serve(h.calls, h.serveCatchUp)
 	changesService.Serve(h, h.serveChanges)
 	return nil
 }

@@ -38,6 +38,7 @@
 //	splitbrain.go   staying out of a cluster that has continued without the node
 //	solevoter.go    holding a group's only voter until group 0 accepts its directory
 //	rejoin.go       replacing a data directory that is an older copy or is refused; recoveries
+//	recover.go      going on from the survivors after a lost quorum
 //	lostdisk.go     nodes that wait on an empty directory, and giving the old one up
 //	address.go      registering the node's address and zone
 //	certificate.go  renewing the node's certificate; revoked certificates of peers

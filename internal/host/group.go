@@ -25,6 +25,8 @@ type Group struct {
 	host *Host
 	id   GroupID
 	seen *watermark // the highest index and term observed; nil unless made by Monotonic
+	// name is set in a handle that namedHandle has made, and outlasts the group.
+	name string
 	// unheld is set in a handle that Unheld has made.
 	unheld bool
 }

@@ -87,3 +87,7 @@ func (g *Group) readCommands(after, through Index, maxBytes int) (commands []Com
 	}
 	return commands, entries[len(entries)-1].Index, nil
 }
+
+// RestoreMark returns catalog.View.RestoreMark of the group. It is exported for flotilla's own
+// packages.
+func (g *Group) RestoreMark() uint64 { return g.host.View().RestoreMark(g.id) }

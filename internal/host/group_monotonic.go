@@ -40,7 +40,9 @@ func (s *watermark) floor() Index {
 
 // Monotonic returns a new handle on the group, whose QuerySerializable sees every command that was
 // applied through that handle.
-func (g *Group) Monotonic() *Group { return &Group{host: g.host, id: g.id, seen: new(watermark)} }
+func (g *Group) Monotonic() *Group {
+	return &Group{host: g.host, id: g.id, name: g.name, seen: new(watermark)}
+}
 
 // Term returns the term of this node's replica, or 0 if the node has no replica.
 func (g *Group) Term() Term {

@@ -60,10 +60,15 @@ func (h *Host) NamedGroups(ctx context.Context, kind string) ([]*Group, error) {
 }
 
 // namedHandle returns a handle on the group id, whose name is known.
-func (h *Host) namedHandle(id GroupID, _ string) *Group { return h.Group(id) }
+func (h *Host) namedHandle(id GroupID, name string) *Group {
+	return &Group{host: h, id: id, name: name}
+}
 
 // Name returns the name of a named group, and "" for any other.
 func (g *Group) Name() string {
+	if g.name != "" {
+		return g.name
+	}
 	entry, _ := g.host.View().PeekGroup(g.id)
 	return entry.PlainName
 }
@@ -109,7 +114,7 @@ func (h *Host) awaitOpenOrDeleted(ctx context.Context, id GroupID) error {
 func (g *Group) readWithoutQuery(ctx context.Context) error {
 	entry, _ := g.host.View().PeekGroup(g.id)
 	if g.host.engine.HasApplied(g.id, entry.SinceOf(g.host.NodeID())) {
-		return g.host.engine.CatchUp(ctx, g.id)
+		return g.host.catchUpHere(ctx, g.id)
 	}
 	_, err := catchUpService.CallMember(ctx, g, g.id)
 	return err
@@ -117,5 +122,14 @@ func (g *Group) readWithoutQuery(ctx context.Context) error {
 
 // serveCatchUp answers catchUpService.
 func (h *Host) serveCatchUp(ctx context.Context, _ NodeID, id GroupID) (peerrpc.None, error) {
-	return peerrpc.None{}, h.engine.CatchUp(ctx, id)
+	return peerrpc.None{}, h.catchUpHere(ctx, id)
+}
+
+// catchUpHere makes a linearizable read at this node's replica of group id.
+func (h *Host) catchUpHere(ctx context.Context, id GroupID) error {
+	w, err := h.engine.Watch(id)
+	if err != nil {
+		return err
+	}
+	return w.CatchUp(ctx)
 }

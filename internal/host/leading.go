@@ -85,7 +85,8 @@ func (j *leaderJobs) startIfDue(ctx context.Context, id GroupID) {
 	}
 	j.running[id] = true
 	j.goroutines.Go(func() {
-		g := j.host.Group(id)
+		row, _ := j.host.View().PeekGroup(id)
+		g := j.host.namedHandle(id, row.PlainName)
 		for j.continues(ctx, id) {
 			g.workWhileLeading(ctx, func(ctx context.Context) { j.work(ctx, g) })
 		}

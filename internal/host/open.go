@@ -43,7 +43,11 @@ func (h *Host) steps() []steps.Step {
 		// Set up the comparison of the replicas' hashes.
 		{Name: "checks", Open: h.openChecker},
 		{Name: "courier", Open: h.openCourier, Close: steps.Always(func() { h.courier.Close() })},
-		{Name: "machines", Open: h.openMachines},
+		{
+			Name:  "machines",
+			Open:  h.openMachines,
+			Close: func(ctx context.Context) error { return h.machines.Close(ctx) },
+		},
 		{
 			Name:  "engine",
 			Open:  h.openEngine,
@@ -151,6 +155,7 @@ func (h *Host) openParts(ctx context.Context, cfg config.Config) (err error) {
 
 func (h *Host) openMachines(context.Context) (err error) {
 	h.machines, err = machines.Open(h.dir, machines.Env{
+		Lifetime:    h.ctx,
 		Logger:      h.log,
 		AlertLog:    h.alertLog,
 		Guard:       h.guard,

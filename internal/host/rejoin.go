@@ -142,7 +142,7 @@ func (h *Host) openRecovery(ctx context.Context) error {
 		Starting: func() bool {
 			return time.Since(h.engineStartedAt) < peerContactElections*h.cfg.ElectionTimeout
 		},
-		Keeper: passedover.New(h.ctx, h.cfg.Dir, h.dir.Log, h.View),
+		Keeper: passedover.New(h.ctx, h.cfg.Dir, h.dir.Log, h.View).Beside(h.machines),
 		Kept: func(folder string, groups int) {
 			h.log.Warn("a recovery passes over replicas of this node, which are set aside",
 				"folder", folder, "groups", groups, "next", "see `flotilla aside list`")

@@ -105,6 +105,7 @@ func TestOnlyTheStateOfAnEntrySettlesIt(t *testing.T) {
 
 func TestAnotherGroupIsClearedOnlyByItsOwnHistory(t *testing.T) {
 	e, same := records.LackingEntry{Term: 2}, leaderEntry{Command: records.CommandID{Term: 2}}
+	leaped := leaderEntry{Index: 100, Compacted: true}
 	for name, c := range map[string]struct {
 		log        leaderEntry
 		isAncestor bool
@@ -116,6 +117,11 @@ func TestAnotherGroupIsClearedOnlyByItsOwnHistory(t *testing.T) {
 		"restored from that state":  {leaderEntry{Compacted: true, Precedes: true}, false, lackDisproved},
 		"restored, and compacted":   {leaderEntry{Compacted: true}, false, lackPossible},
 		"restored from an old copy": {leaderEntry{Beyond: true}, false, lackFound},
+
+		"leaped from that state":      {leaped.beforeLeap(101), false, lackDisproved},
+		"leaped from an old copy":     {leaped.beforeLeap(99), false, lackFound},
+		"leaped from a far later one": {leaped.beforeLeap(500), false, lackPossible},
+		"leaped without a record":     {leaped.beforeLeap(0), false, lackPossible},
 	} {
 		if got := judgeOtherGroup(e, c.log, c.isAncestor); got != c.want {
 			t.Errorf("%s: the verdict is %d, want %d", name, got, c.want)

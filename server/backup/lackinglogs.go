@@ -46,6 +46,16 @@ type leaderEntry struct {
 	Command records.CommandID
 }
 
+// beforeLeap returns e as if the log still began after saved, the index of the state from which the
+// group was restored. saved is 0 if there is no record of that.
+func (e leaderEntry) beforeLeap(saved flotilla.Index) leaderEntry {
+	if saved != 0 && e.Compacted {
+		e.Beyond = e.Index > saved
+		e.Precedes = !e.Beyond && saved <= e.Index+maxElections
+	}
+	return e
+}
+
 func (s *Shipper) serveLeaders(_ context.Context, _ flotilla.NodeID, q leaderEntries) (reply leaderEntries, _ error) {
 	reached := s.host.Reached()
 	for _, e := range q.Of {

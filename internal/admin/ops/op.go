@@ -27,6 +27,7 @@
 //	diagnosis.go       explaining and compacting a keyspace
 //	quota.go           forcing a quota, and the rule for when that is needed
 //	recovery.go        bringing groups back after the loss of their quorum
+//	recoveryrules.go   what the command and Host.Recover share
 //	recoverybackup.go  what the backup has of those groups
 //	backupplace.go     the place that a recovery compares them with
 //	lacking.go         the writes that only an earlier life of the backup has

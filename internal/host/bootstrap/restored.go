@@ -102,7 +102,6 @@ func (r *Refounding) ClusterID() wire.ClusterID {
 // rebalance its replicas right after the restore.
 func (r *Refounding) Groups() []catalog.Group {
 	plan := r.Plan
-	plan.Replication = min(int(r.Old.Replication()), len(plan.Nodes))
 	out := []catalog.Group{r.restoredGroup0()}
 	firstVoterAt := 0 // the position in the list of nodes at which the next group's voters begin
 	for i := range r.Old.Groups {
@@ -116,6 +115,7 @@ func (r *Refounding) Groups() []catalog.Group {
 			// with a name) also keeps its tenant id, which identifies it across restores. That id
 			// may be derived from the old cluster's id, so it is stored explicitly if the
 			// level allows.
+			plan.Replication = min(int(r.Old.ReplicationOf(g)), len(plan.Nodes))
 			restored := catalog.Group{Voters: plan.voters(firstVoterAt)}
 			property.Tenant.Carry(property.WholeCluster, &restored, g, nil)
 			if g.Name != "" && storesTenantsAndMissing(r.Old) {

@@ -62,8 +62,8 @@ func mayHaveBeenDeleted(
 	if countPending(v, name, planned.FirstNew) < planned.Pending {
 		return true
 	}
-	for id := planned.FirstNew; id < v.Spent; id++ {
-		if v.Swept(id) && !chosen[id] && deleted.mayHaveHad(id, name) {
+	for id := range v.SweptFrom(planned.FirstNew) {
+		if !chosen[id] && deleted.mayHaveHad(id, name) {
 			return true
 		}
 	}

@@ -146,6 +146,8 @@ type builder struct {
 	bumpTime time.Time
 	// bases says, for each group on this node, at which index and term its log begins.
 	bases []bootstrap.Base
+	// savedIndexes has the saved index of each group whose log begins at a higher one.
+	savedIndexes map[wire.GroupID]wire.Index
 	// spaceNeeded is the further disk space that the node will need at its first start.
 	spaceNeeded     spaceNeeded
 	highestRevision int64 // the highest revision with which a keyspace here begins
@@ -175,6 +177,11 @@ func (b *builder) build(dir, building string) (Restored, error) {
 	id, first := b.plan.Of(b.cfg.NodeID)
 	next := b.plan.Old.NextGroupID()
 	view := first.PickingFrom(next, b.leap().GroupID(next))
+	if storesSavedIndex(view.Level()) {
+		for g := range view.Live() {
+			g.SavedIndex = b.savedIndexes[g.ID]
+		}
+	}
 	c, err := catalog.Open(filepath.Join(building, catalogName), catalog.Options{FreeBytes: b.cfg.Free})
 	if err != nil {
 		return Restored{}, err
@@ -217,6 +224,7 @@ func (b *builder) writeSnapshots(dir, scratch string) error {
 
 	view := catalog.View{Groups: b.plan.Groups()}
 	_, meta := b.src.Catalog()
+	b.savedIndexes = map[wire.GroupID]wire.Index{}
 	b.bases = []bootstrap.Base{{Group: wire.MetadataGroup, Index: meta.Index, Term: meta.Term}}
 	err = b.src.Each(scratch, func(g saved.Snapshot) error {
 		// Check that the new cluster's epoch also exceeds that of this snapshot.
@@ -228,13 +236,15 @@ func (b *builder) writeSnapshots(dir, scratch string) error {
 		if err != nil {
 			return fmt.Errorf("group %d: %w", g.Group, err)
 		}
+		if first := b.firstIndex(&group, g.Index); first != g.Index {
+			b.savedIndexes[g.Group], g.Index = g.Index, first
+		}
 		// Skip a group that gets no replica on this node. Origin is the group's first membership in
 		// the new cluster.
 		if !group.Origin.Contains(b.cfg.NodeID) {
 			return nil
 		}
 
-		g.Index = b.firstIndex(&group, g.Index)
 		if err := b.writeSnapshot(store, g, group.Origin); err != nil {
 			return fmt.Errorf("group %d: %w", g.Group, err)
 		}

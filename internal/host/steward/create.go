@@ -118,6 +118,8 @@ func checkOwnID(v *catalog.View, id wire.GroupID, kind string) (exists bool, err
 		return refuse(wire.CodeConflict, "it was deleted, and an id is never used again")
 	case g.Name != "":
 		return refuse(wire.CodeConflict, "it is the keyspace %s", g.Name)
+	case g.PlainName != "":
+		return refuse(wire.CodeConflict, "it is the named group %q", g.PlainName)
 	case found && g.Kind != kind:
 		return refuse(wire.CodeConflict, "it exists with the kind %q", g.Kind)
 	case found:
@@ -215,13 +217,18 @@ func (b *sharedChooser) enter() (leave func()) {
 // next chooses the members of one more group, and returns the command that creates it. It starts a
 // new chooser if the catalog's nodes or settings have changed (Fits), or if the conditions c, such
 // as which nodes are down, have changed.
-func (b *sharedChooser) next(v *catalog.View, c placement.Conditions, kind string) catalog.CreateGroup {
+func (b *sharedChooser) next(
+	v *catalog.View,
+	c placement.Conditions,
+	kind string,
+	replication uint64,
+) catalog.CreateGroup {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.chooser == nil || !b.chooser.Fits(v) || !b.chooser.Conditions().Equal(c) {
 		b.chooser = c.NewChooser(v)
 	}
-	return b.chooser.Next(kind)
+	return b.chooser.NextOfSize(kind, replication)
 }
 
 // newGroup chooses the members of a new group, and returns the command that creates it. It refuses
@@ -229,6 +236,12 @@ func (b *sharedChooser) next(v *catalog.View, c placement.Conditions, kind strin
 // if this node does not even reach a majority of group 0, it may itself be the one that is cut off.
 // Then it does not refuse, and lets the proposal succeed or fail.
 func (s *Steward) newGroup(v *catalog.View, kind string) (catalog.CreateGroup, error) {
+	return s.newGroupOfSize(v, kind, 0)
+}
+
+// newGroupOfSize is like newGroup, for a group with its own replication. 0 stands for the
+// cluster's.
+func (s *Steward) newGroupOfSize(v *catalog.View, kind string, replication uint64) (catalog.CreateGroup, error) {
 	// The chooser avoids nodes that are unreachable (Down), have no disk space (Full), or have
 	// little of it left (Tight).
 	conditions := placement.Conditions{
@@ -236,7 +249,7 @@ func (s *Steward) newGroup(v *catalog.View, kind string) (catalog.CreateGroup, e
 		Full:  s.fullNodes(),
 		Tight: s.loadState.lastResults().Tight,
 	}
-	c := s.chooser.next(v, conditions, kind)
+	c := s.chooser.next(v, conditions, kind, replication)
 	meta, _ := v.FindGroup(wire.MetadataGroup)
 	// Decides reports whether a majority of the given nodes is up.
 	if len(c.Voters) > 0 && !conditions.Decides(c.Voters) && conditions.Decides(meta.Members.Voters) {

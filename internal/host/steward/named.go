@@ -135,7 +135,7 @@ func (s *Steward) newNamedGroup(v *catalog.View, name string, spec GroupSpec) (c
 	if err := replicationSetting().Set(v, &g, spec.replication()); err != nil {
 		return nil, err
 	}
-	create, err := s.newGroup(v, spec.Kind)
+	create, err := s.newGroupOfSize(v, spec.Kind, g.Wishes.Replication)
 	if err != nil {
 		return nil, err
 	}

@@ -31,6 +31,10 @@ func (a *Admin) impl() *steward.Admin { return (*host.Host)(a).Admin() }
 // have even after its deletion, and such an id is refused once only 4,096 places are left. To
 // create and delete groups without end, leave no gaps, or use CreateGroup.
 //
+// After a Restore the cluster picks much higher ids, and the lower ones stay free for this call,
+// unless the archive has them as deleted. A group that the archive lacks is then created anew and
+// empty, and its log begins at index 1 again.
+//
 // The error is CodeBadRequest for an id that is 0 or too high. It is CodeConflict if the id belongs
 // to another kind, a keyspace, an import or a deleted group, or if a recovery of group 0 has
 // skipped it. A recovery skips a million ids, because the lost nodes may have used them.
@@ -48,7 +52,7 @@ func (a *Admin) EnsureGroup(ctx context.Context, id GroupID, kind string, voters
 // the replicas later.
 //
 // Each call creates another group, and one that fails with CodeUnknownOutcome may leave a group
-// whose id nobody was told. EnsureGroup is safe to repeat.
+// whose id nobody was told. EnsureNamedGroup and EnsureGroup are safe to repeat.
 func (a *Admin) CreateGroup(ctx context.Context, kind string, voters []NodeID) (GroupID, error) {
 	return a.impl().CreateGroup(ctx, kind, voters)
 }

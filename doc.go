@@ -30,7 +30,12 @@
 //	WriteTo(w io.Writer) (int64, error)
 //	Close() error
 //
-// A Snapshotter that keeps its state on disk must be [Durable]:
+// A Snapshotter that keeps its state on disk is a [DiskMachine], in a directory that the node owns:
+//
+//	Applied() Index
+//	Release() error // closes its files
+//
+// One that has files of its own elsewhere must be [Durable] instead:
 //
 //	Applied() Index
 //	HasState() bool   // optional: see StateReporter
@@ -70,18 +75,22 @@
 //	result, err := node.Group(1).ProposeWait(ctx, []byte("add 2"))
 //	answer, err := node.Group(1).Query(ctx, nil)
 //
-// [Group.WhileLeader] runs work on whichever node leads.
+// [Group.QueryAt] and [Group.Changes] give a state and every command after it.
+//
+// [Group.WhileLeader] runs work on whichever node leads, and [Host.WhileLeader] does so for every
+// group of a kind.
 //
 // # Growing and shrinking
 //
 // A new node sets Config.Join instead of InitialCluster. [Host.Admin] removes nodes, and creates
-// and deletes groups.
+// and deletes groups. [Admin.EnsureNamedGroup] creates one that [Host.NamedGroup] finds by name.
 //
 // # Status, backups and tests
 //
 // Package server opens a node that also has a status page, metrics and backups, and that the
-// flotilla command can administer. [Restore] creates a new cluster from a backup. Package
-// integration/clustertest runs a cluster inside a test.
+// flotilla command can administer. [Restore] creates a new cluster from a backup, and
+// [Host.Recover] goes on from the survivors after a lost quorum. Package integration/clustertest
+// runs a cluster inside a test.
 //
 // # The implementation
 //

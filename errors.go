@@ -70,7 +70,7 @@ type (
 )
 
 // ErrCompacted says that the log no longer has the entries that were asked for, because a snapshot
-// has taken their place.
+// has taken their place. Group.Changes also returns it for a cursor from a history that was lost.
 var ErrCompacted = wire.ErrCompacted
 
 // ErrReopen asks the node to restart a replica from its local data. A machine's constructor, Apply,

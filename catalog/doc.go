@@ -46,6 +46,7 @@
 //	corrupt.go             corrupt replicas and disks
 //	fragile.go             groups that cannot outlast one lost disk
 //	recovery.go            a lost majority of group 0
+//	restoredids.go         the group ids that a restore skips
 //	keyspace.go            names; import.go: imports
 //	named.go               the names of a program's own groups; nameindex.go: finding a name
 //	swap.go                replacing a keyspace by its successor

@@ -23,7 +23,7 @@ func (n *note) Apply(batch []flotilla.Command) ([][]byte, error) {
 
 func (n *note) Query([]byte) ([]byte, error) { return n.text, nil }
 
-// docs/embedding.md quotes this test.
+// docs/reference/library.md quotes this test.
 func TestEachGroupGetsItsMachine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()

@@ -12,7 +12,7 @@ import (
 	"flotilla/examples/counter"
 )
 
-// docs/embedding.md quotes this test, so it uses only what another module can import.
+// This test uses only what another module can import, so that a program can copy it.
 func TestRestart(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

@@ -224,8 +224,8 @@ func (c *Cluster) Kill(id flotilla.NodeID) {
 	c.check("kill", id, node.Kill())
 }
 
-// Wipe kills a node if it runs, and removes its data directory, as if its disk were lost. Files that
-// a machine keeps elsewhere stay.
+// Wipe kills a node if it runs, and removes its data directory, as if its disk were lost. Files
+// that a machine keeps elsewhere stay.
 //
 // After a Restart the node joins the cluster again, and gets new replicas. But if a group has no
 // majority without the wiped disks, the node waits until the test gives them up at a node that has

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/internal/util/syncutil"
 )
 
 // joinPatience is how long Restart waits for a wiped node that the cluster neither admits nor lists
@@ -75,9 +76,9 @@ func (c *Cluster) configOf(id flotilla.NodeID) flotilla.Config {
 
 func (c *Cluster) caDir() string { return filepath.Join(c.dir, "ca") }
 
-// mustWait blocks until it is clear whether node id is admitted at once, and reports that it is not.
+// mustWait reports whether node id has to wait for its admission. It blocks until that is clear.
 func (c *Cluster) mustWait(id flotilla.NodeID, o *opening) bool {
-	for end := time.Now().Add(joinPatience); !o.isDone(); time.Sleep(10 * delay) {
+	for end := time.Now().Add(joinPatience); !o.isDone(); _ = syncutil.Sleep(context.Background(), 10*delay) {
 		if c.isListedAsWaiting(id) || time.Now().After(end) {
 			return true
 		}

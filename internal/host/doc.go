@@ -69,11 +69,17 @@
 //	group.go            Group, and its queries
 //	group_propose.go    proposals
 //	group_elsewhere.go  asking the other members, without a replica in service here
-//	group_leader.go     waiting for a leader, and working while this node is one
+//	group_leader.go     waiting for a leader, and handing the leadership over
+//	leading.go          a program's jobs at the leader, for one group or for all of a kind
 //	group_condition.go  reads that avoid an unhealthy replica
 //	group_monotonic.go  handles that read their own writes
 //	group_commands.go   reading committed commands from the log
+//	group_queryat.go    a query with the cursor of its answer
+//	group_changes.go    the change feed: following a log, at whichever replica has it
+//	changes_replica.go  what one replica says about a cursor
+//	changes_remote.go   reading the feed at another node
 //	group_position.go   how far a replica has come, here or at another member
 //	group_snapshots.go  the courier; Export
+//	group_named.go      finding a group by its name, and making sure that it is not closed
 //	group_keyspace.go   what is special about groups that are keyspaces
 package host

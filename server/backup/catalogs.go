@@ -65,8 +65,8 @@ func deletionCount(v *catalog.View) int64 {
 	// by an import. For example, if v.Spent is 10, groups 0 and 7 are live and group 12 is deleted,
 	// the count is 10 + 1 - 2 = 9.
 	//
-	// The ids that a restore has skipped do not count either, or the count would fall when a program
-	// creates a group with one of them.
+	// The ids that a restore has skipped do not count either, or the count would fall when a
+	// program creates a group with one of them.
 	n := int64(v.Spent) - int64(v.OpenIDs())
 	for i := range v.Groups {
 		if g := &v.Groups[i]; g.Deleted && g.ID >= v.Spent {

@@ -17,8 +17,8 @@ import (
 // Revisions cannot tell: new writes reuse them after a revert, and a recovery or a restore raises
 // them. But all three keep a group's id and its log indexes. So the cluster has the writes if its
 // log has the life's last command at the same index. Where the log cannot tell and a loss is
-// possible, the writes are reported as uncertain. A restore of the cluster begins the log of a group
-// that is no keyspace at a higher index, and records the saved one in the catalog.
+// possible, the writes are reported as uncertain. A restore of the cluster begins the log of a
+// group that is no keyspace at a higher index, and records the saved one in the catalog.
 
 // lackVerdict is the result of judging a records.LackingEntry.
 type lackVerdict int

@@ -37,7 +37,8 @@ func (a *Admin) impl() *steward.Admin { return (*host.Host)(a).Admin() }
 //
 // The error is CodeBadRequest for an id that is 0 or too high. It is CodeConflict if the id belongs
 // to another kind, a keyspace, an import or a deleted group, or if a recovery of group 0 has
-// skipped it. A recovery skips a million ids, because the lost nodes may have used them.
+// skipped it. A recovery skips all ids up to a million beyond the next that the cluster would pick,
+// because the lost nodes may have used them. The error names the first that is free.
 func (a *Admin) EnsureGroup(ctx context.Context, id GroupID, kind string, voters []NodeID) error {
 	return a.impl().EnsureGroup(ctx, id, kind, voters)
 }
@@ -151,17 +152,18 @@ func (a *Admin) ForceDeleteGroup(ctx context.Context, id GroupID) error {
 	return a.impl().ForceDeleteGroup(ctx, id)
 }
 
-// ForceReplaceGroup routes the keys of a group to a new, empty group of the same kind, and returns
-// the new group's id. It then deletes the old group, as ForceDeleteGroup does. It is meant for a
-// group that has no replica left. If one is left, Host.Recover goes on from it.
+// ForceReplaceGroup gives a group's routed keys, or its name and number of replicas, to a new,
+// empty group of the same kind, and returns that group's id. It deletes the old group, as
+// ForceDeleteGroup does. It is meant for a group that has no replica left. If one is left,
+// Host.Recover goes on from it.
 //
 // The running nodes first set their replicas aside, and the call fails with CodeUnsafe if one has
 // no space for that. It also fails if only the files of a Durable machine hold a replica's state,
 // unless they are in a directory that the node owns, or options has AcceptLoss. A replica is not
 // kept if its node is down, so copy that node's directory first.
 //
-// It is not atomic. After CodeUnknownOutcome, one of the two groups may be left without any keys
-// routed to it. That group can be deleted.
+// It is not atomic. After CodeUnknownOutcome, one of the two groups may be left with neither the
+// keys nor the name.
 func (a *Admin) ForceReplaceGroup(ctx context.Context, id GroupID, options ...ReplaceOption) (GroupID, error) {
 	return a.impl().ForceReplaceGroup(ctx, id, replaceOptions(options)...)
 }

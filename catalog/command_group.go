@@ -37,7 +37,12 @@ type CreateGroup struct {
 
 // DeleteGroup replaces a data group or an import by a tombstone. It is refused while shards are
 // routed to the group. Result.Value is the topology's version.
-type DeleteGroup struct{ ID wire.GroupID }
+type DeleteGroup struct {
+	ID wire.GroupID
+	// Successor, unless it is 0, gets the name and the number of replicas of a named group. It must
+	// be of the same kind, and have neither a name nor shards. It needs upgrade level 11.
+	Successor wire.GroupID `record:",optional"`
+}
 
 // PlaceGroup sets the wanted voters, learners and leader of a group. If IfVersion is not 0, the
 // command is refused unless the topology still has that version, on which the placement was based.
@@ -191,6 +196,8 @@ func (c DeleteGroup) applyAt(s *pendingView, at int64) Result {
 		return Result{Unchanged, s.Topology.Version}
 	case c.ID == wire.MetadataGroup || slices.Contains(s.Routing.Shards[:], c.ID):
 		return Result{RefusedInvalid, uint64(c.ID)}
+	case c.Successor != 0:
+		return s.replaceNamed(s.Groups[i], c.Successor)
 	}
 	// Reserve the name for its tenant. Also drop the list of the keyspace's properties that a
 	// restore has reported as missing. A keyspace that is set aside is skipped: it has a

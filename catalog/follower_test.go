@@ -18,7 +18,7 @@ func TestAFollowerIsReleasedOnlyFromDeletedTenants(t *testing.T) {
 	wantOutcomes(t, apply(t, c, 1, known, AddFollower{7, "10.0.0.3", a.Tenant}, nameless, release),
 		Done, Unchanged, Done, Unchanged)
 
-	wantOutcomes(t, apply(t, c, 1, DeleteGroup{a.ID}, release), Done, Done)
+	wantOutcomes(t, apply(t, c, 1, DeleteGroup{ID: a.ID}, release), Done, Done)
 	if !nameless.IsRecorded(c.View()) || known.IsRecorded(c.View()) {
 		t.Errorf("the followers are %+v", c.View().Followers())
 	}

@@ -11,9 +11,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A program may give a name to a group of one of its own kinds. That name is Group.PlainName. It is
-// set when the group is created, never changes, and is free again once the group is deleted. These
-// names are separate from those of keyspaces (DESIGN.md#named-groups).
+// A program may give a name to a group of one of its own kinds. That name is Group.PlainName. A
+// group gets it when it is created, or as the successor of a named group, and keeps it until it is
+// deleted. These names are separate from those of keyspaces (DESIGN.md#named-groups).
 
 // CheckGroupName returns an error unless a new group may have this name.
 func CheckGroupName(name string) error {
@@ -46,6 +46,19 @@ func (s *View) NamedGroups(kind string) (groups []*Group) {
 	}
 	slices.SortFunc(groups, func(a, b *Group) int { return strings.Compare(a.PlainName, b.PlainName) })
 	return groups
+}
+
+// replaceNamed deletes the named group old, and gives its name and its settings to the group id.
+func (s *pendingView) replaceNamed(old Group, id wire.GroupID) Result {
+	next, found := s.FindGroup(id)
+	isVacant := found && !next.Deleted && id != wire.MetadataGroup && next.PlainName == ""
+	if old.PlainName == "" || !isVacant || next.Kind != old.Kind || slices.Contains(s.Routing.Shards[:], id) {
+		return Result{RefusedInvalid, uint64(id)}
+	}
+	next.PlainName, next.NamedAt, next.Wishes = old.PlainName, old.NamedAt, old.Wishes
+	s.putGroup(Group{ID: old.ID, Deleted: true})
+	s.putGroup(next)
+	return Result{Done, s.Topology.Version}
 }
 
 // validPlainName checks the fields that only a named group has.

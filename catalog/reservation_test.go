@@ -80,7 +80,7 @@ func TestReuseLiftsAReservationOnce(t *testing.T) {
 			t.Errorf("the next keyspace has the first one's tenant id")
 		}
 		back := Swap{ID: 4, Name: "a", OldName: "unused", Until: 1, Provenance: first}
-		wantOutcomes(t, apply(t, c, 1, DeleteGroup{next.ID}, keyspace("a"), back), Done, RefusedReserved, RefusedReserved)
+		wantOutcomes(t, apply(t, c, 1, DeleteGroup{ID: next.ID}, keyspace("a"), back), Done, RefusedReserved, RefusedReserved)
 		back.Provenance.OtherTenant = true
 		wantOutcomes(t, apply(t, c, 1, back), Done)
 		wantRoundTrips(t, c, path)

@@ -46,10 +46,11 @@ func adviceWithoutSurvivor(v *catalog.View, g *ops.GroupRecovery) string {
 		look = fmt.Sprintf("no replica is left that can run, but the files of %s may be the last copy: "+
 			"first save them with Host.SaveAside and package salvage", ops.NodePhrase(g.SetAsideAt))
 	}
-	if slices.Contains(v.Routing.Shards[:], g.Group) {
-		return look + "; then replace the group with Admin.ForceRestoreGroup, or by an empty one with Admin.ForceReplaceGroup"
+	if row, _ := v.PeekGroup(g.Group); row.PlainName != "" || slices.Contains(v.Routing.Shards[:], g.Group) {
+		return look + "; then replace the group by an export with Admin.ForceRestoreGroup, " +
+			"or by an empty one with Admin.ForceReplaceGroup"
 	}
-	return look + "; then give the group up with Admin.ForceDeleteGroup, and import what you have with Admin.ImportGroup"
+	return look + "; then give the group up with Admin.ForceDeleteGroup, and pass an export to Admin.ImportGroup"
 }
 
 // stalledError refuses to give up nodes that vote in the stalled group g.

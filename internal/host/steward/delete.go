@@ -29,8 +29,8 @@ type ReplaceOption uint8
 // AcceptLoss sets Succession.AcceptLoss.
 const AcceptLoss ReplaceOption = 1
 
-// ForceReplaceGroup routes the keys of a group to a new, empty group of the same kind, and returns
-// the new group's id.
+// ForceReplaceGroup gives the keys or the name of a group to a new, empty group of the same kind,
+// and returns the new group's id.
 func (a *Admin) ForceReplaceGroup(ctx context.Context, id wire.GroupID, options ...ReplaceOption) (wire.GroupID, error) {
 	return a.SucceedGroup(ctx, id, Succession{AcceptLoss: slices.Contains(options, AcceptLoss)})
 }
@@ -60,15 +60,16 @@ type Succession struct {
 	AcceptLoss bool
 }
 
-// SucceedGroup creates a successor of group id, routes the keys to it, and deletes the old group.
-// It is exported for the packages server and server/backup.
+// SucceedGroup creates a successor of group id, gives it the keys or the name, and deletes the old
+// group. It is exported for the packages server and server/backup.
 //
 // If a step fails once the successor is confirmed, it returns its id with CodeUnknownOutcome.
 func (a *Admin) SucceedGroup(ctx context.Context, id wire.GroupID, how Succession) (wire.GroupID, error) {
 	v := a.s.cfg.Meta.View()
-	// Before creating anything, check that the group has keys routed to it. handOverShards is
-	// called only for its error.
-	if _, err := handOverShards(v, id, id); err != nil {
+	old, _ := v.FindGroup(id)
+	// Before creating anything, check that the group has a name, or keys routed to it.
+	// handOverShards is called only for its error.
+	if _, err := handOverShards(v, id, id); err != nil && old.PlainName == "" {
 		return 0, err
 	}
 
@@ -83,7 +84,6 @@ func (a *Admin) SucceedGroup(ctx context.Context, id wire.GroupID, how Successio
 		return 0, err
 	}
 
-	old, _ := v.FindGroup(id)
 	successor, err := a.createSuccessor(ctx, old.Kind, how.State)
 	if err != nil {
 		return 0, err
@@ -111,16 +111,10 @@ func (a *Admin) SucceedGroup(ctx context.Context, id wire.GroupID, how Successio
 		return 0, err
 	}
 
-	err = a.s.retry(ctx, func() error {
-		return a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) {
-			return handOverShards(v, id, successor)
-		})
-	})
-	if err == nil {
-		err = confirmAndKeep()
-	}
-	if err == nil {
-		err = a.s.retry(ctx, func() error { return a.ForceDeleteGroup(ctx, id) })
+	if old.PlainName != "" {
+		err = a.handOverName(ctx, &old, successor)
+	} else {
+		err = a.handOverKeys(ctx, id, successor, confirmAndKeep)
 	}
 	if err != nil {
 		return successor, &wire.Error{
@@ -130,6 +124,38 @@ func (a *Admin) SucceedGroup(ctx context.Context, id wire.GroupID, how Successio
 		}
 	}
 	return successor, nil
+}
+
+// handOverKeys routes the keys of group id to its successor, and deletes it if confirm agrees.
+func (a *Admin) handOverKeys(ctx context.Context, id, successor wire.GroupID, confirm func() error) error {
+	err := a.s.retry(ctx, func() error {
+		return a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) {
+			return handOverShards(v, id, successor)
+		})
+	})
+	if err != nil {
+		return err
+	}
+	if err := confirm(); err != nil {
+		return err
+	}
+	return a.s.retry(ctx, func() error { return a.ForceDeleteGroup(ctx, id) })
+}
+
+// handOverName deletes the named group old and gives its name to its successor, in one command. So
+// the name is never free, and nobody creates an empty group for it.
+func (a *Admin) handOverName(ctx context.Context, old *catalog.Group, successor wire.GroupID) error {
+	if _, err := a.s.proposeUntilDone(ctx, catalog.DeleteGroup{ID: old.ID, Successor: successor}); err != nil {
+		return err
+	}
+	// The command changes nothing if another call has deleted or replaced the group first.
+	if err := a.CatchUp(ctx); err != nil {
+		return err
+	}
+	if holder, _ := a.View().NamedGroup(old.PlainName); holder != successor {
+		return conflictError("it has not got the name %q, which another call has changed", old.PlainName)
+	}
+	return nil
 }
 
 func (a *Admin) createSuccessor(ctx context.Context, kind string, state io.Reader) (wire.GroupID, error) {
@@ -156,7 +182,7 @@ func handOverShards(v *catalog.View, from, to wire.GroupID) (catalog.Change, err
 		return nil, &wire.Error{
 			Code:  wire.CodeConflict,
 			Group: from,
-			Detail: "no keys are routed to it, so it cannot have a successor: " +
+			Detail: "it has no name and no keys are routed to it, so it cannot have a successor: " +
 				"if it has lost its quorum, use Host.Recover or `flotilla cluster recover`",
 		}
 	}

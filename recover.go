@@ -42,7 +42,9 @@ type FailedGroup struct {
 // Recover makes the cluster go on from the nodes that are left, after it has lost so many that
 // groups have no quorum. Each such group, group 0 included, keeps its id and continues from its
 // most up-to-date replica. No state is copied, and a machine of the program gets no command for
-// it. The groups then grow again, as far as there are nodes for their replicas.
+// it. The groups then grow again, as far as there are nodes for their replicas. The machine of
+// package kv gets a command that raises its revision, and so does one that holds such a machine and
+// answers its queries.
 //
 // Writes that no survivor has received are lost, and the call cannot be undone. So use it only if
 // the nodes or their disks are lost for good, and make sure that the old machines are off.

@@ -284,6 +284,21 @@ func TestRecoverWaitsForASurvivorThatIsOutOfService(t *testing.T) {
 	})
 }
 
+func TestRecoverNamesTheFaultOfAGroupThatHasLostNothing(t *testing.T) {
+	simulated(t, 1, func(t *testing.T, c *testCluster) {
+		c.openAll()
+		c.close(1)
+		c.change = func(cfg *flotilla.Config) {
+			cfg.NewMachine = nil
+			cfg.OpenMachine = func(flotilla.GroupID) (flotilla.StateMachine, error) { return nil, errors.New("no licence") }
+		}
+		_, err := c.open(1).Recover(recoverContext(t), flotilla.Lost{})
+		if err == nil || !strings.Contains(err.Error(), "no licence") {
+			t.Errorf("the error does not name the fault: %v", err)
+		}
+	})
+}
+
 func TestRecoverGivesUpNoNodeForNothing(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.breakGroup1(1)

@@ -14,10 +14,8 @@ func (h *Host) Recover(ctx context.Context, nodes, disks []NodeID) (recovery.Out
 		return recovery.Outcome{}, err
 	}
 	// The steps repeat whatever fails, so they must end with the node.
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := h.whileRunning(ctx)
 	defer cancel()
-	stop := context.AfterFunc(h.ctx, cancel)
-	defer stop()
 
 	program := recovery.Program{At: h, CatchUp: h.meta.CatchUp, HasKeyspaces: h.cfg.Keyspaces != nil}
 	return program.Recover(ctx, ops.LostNodes{Nodes: nodes, Disks: disks})

@@ -136,7 +136,7 @@ func (h *Host) openRecovery(ctx context.Context) error {
 		View:      h.View,
 		Gone:      gone,
 		Propose:   h.meta.ProposeMeta,
-		Machine:   h.engine.Machine,
+		Machine:   h.machines.TypeOf,
 		Top:       probe.From(ctx).TopLevel,
 		Connected: func() []NodeID { return slices.Collect(maps.Keys(h.connected())) },
 		Starting: func() bool {

@@ -53,12 +53,3 @@ func (e *Engine) RescueIf(
 	}
 	return nil
 }
-
-// Machine returns the state machine of this node's replica of group id, or nil. Its type tells the
-// caller of Rescue which command it needs. The caller must not call its methods.
-func (e *Engine) Machine(id wire.GroupID) StateMachine {
-	if g := e.lookup(id); g != nil {
-		return g.machine
-	}
-	return nil
-}

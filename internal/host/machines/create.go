@@ -8,6 +8,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/host/hooks"
+	"flotilla/internal/host/replica/machinestate"
 	"flotilla/internal/util/eventlog"
 	"flotilla/internal/util/guard"
 	"flotilla/raft/multiraft"
@@ -36,6 +37,9 @@ func (r *Registry) createMachine(c *multiraft.GroupConfig, kind string, construc
 		return err
 	}
 
+	if !r.dir.Config.IsKeyspace(kind) {
+		r.machineTypes.Store(c.ID, machinestate.TypeOf(m))
+	}
 	if isOnDisk {
 		c.Applied = m.(Durable).Applied()
 	} else if err := r.admitOrRefuse(c, kind, m); err != nil {

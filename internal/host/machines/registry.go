@@ -100,6 +100,8 @@ type Registry struct {
 	users sharing.Users
 	// sized has, as its keys, the groups whose machine here is Sized.
 	sized sync.Map
+	// machineTypes has the machinestate.MachineType of each group's machine.
+	machineTypes sync.Map
 	// initialStates has, by group, a copy of what the machine held before its first command. An
 	// entry stays until it has been compared with those of the peers.
 	initialStates sync.Map
@@ -127,6 +129,14 @@ func (r *Registry) IsSized(id wire.GroupID) bool {
 	return sized
 }
 
+// TypeOf returns the type that the machine of group id had when it was created.
+func (r *Registry) TypeOf(id wire.GroupID) machinestate.MachineType {
+	if t, found := r.machineTypes.Load(id); found {
+		return t.(machinestate.MachineType)
+	}
+	return machinestate.UnknownMachine
+}
+
 // SizedGroups yields the groups whose machine on this node is Sized.
 func (r *Registry) SizedGroups(yield func(wire.GroupID) bool) {
 	r.sized.Range(func(id, _ any) bool { return yield(id.(wire.GroupID)) })
@@ -139,6 +149,7 @@ func (r *Registry) SizedGroups(yield func(wire.GroupID) bool) {
 func (r *Registry) Forget(id wire.GroupID) {
 	r.users.Remove(id)
 	r.sized.Delete(id)
+	r.machineTypes.Delete(id)
 	if err := r.eraseDirectory(id); err != nil {
 		r.env.Logger.Warn("the files of a former replica cannot be removed", "group", id, "error", err)
 	}

@@ -12,6 +12,7 @@ import (
 	"flotilla/internal/format/level"
 	"flotilla/internal/format/linkwire"
 	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/host/replica/machinestate"
 	"flotilla/internal/sys/crashpoint"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -59,7 +60,7 @@ type ReplicaReport struct {
 	// shows a quorum. That replica is no survivor.
 	HasLeft bool `record:",optional"`
 	// Machine is the type of the replica's state machine. It is filled in only for a plan.
-	Machine MachineType `record:",optional"`
+	Machine machinestate.MachineType `record:",optional"`
 }
 
 // ReportGroup describes the node's replica of a data group as it is now.
@@ -106,7 +107,7 @@ func (s *Survivor) reportGroups(ids []wire.GroupID) []ReplicaReport {
 // survivors have a quorum and a leader already. It also does nothing if o is late, which means that
 // the replica has changed since the order was planned.
 func (s *Survivor) LeadGroup(o GroupOrder) error {
-	if len(o.First) > 0 && s.machineType(o.Group) == OwnMachine {
+	if len(o.First) > 0 && s.machineType(o.Group) == machinestate.OwnMachine {
 		return ownMachineError(o.Group)
 	}
 	status, _ := s.Engine.GroupStatus(o.Group)

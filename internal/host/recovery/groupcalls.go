@@ -8,6 +8,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/format/linkwire"
 	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/host/replica/machinestate"
 	"flotilla/internal/sys/crashpoint"
 	"flotilla/quictransport/peerrpc"
 	"flotilla/raft/wire"
@@ -105,7 +106,7 @@ func (s *Survivor) serveDataGroups(server peerrpc.Server) {
 	})
 	queryService.Serve(server, func(ctx context.Context, _ wire.NodeID, q replicaQuery) ([]byte, error) {
 		// A node of version 0.10 sends kv's query to any machine, which might misread it.
-		if s.machineType(q.Group) == OwnMachine {
+		if s.machineType(q.Group) == machinestate.OwnMachine {
 			return nil, ownMachineError(q.Group)
 		}
 		answer, err := s.Engine.QueryStale(ctx, q.Group, q.Query)

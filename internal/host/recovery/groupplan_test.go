@@ -15,6 +15,7 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
 	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/host/replica/machinestate"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/peerrpc"
 	"flotilla/raft/wire"
@@ -39,7 +40,7 @@ func (n *lastNode) View() *catalog.View { return n.view }
 func (n *lastNode) report(id wire.GroupID) ReplicaReport {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	r := ReplicaReport{HasReplica: true, Top: level.Top, Machine: KVMachine, Report: Report{
+	r := ReplicaReport{HasReplica: true, Top: level.Top, Machine: machinestate.KVMachine, Report: Report{
 		Node:     1,
 		Level:    level.Top,
 		Removed:  ids{2, 3},
@@ -185,7 +186,7 @@ func TestWhichGroupsANodeRecovers(t *testing.T) {
 			done:    groups{1, 3},
 			problem: "does not refuse",
 		},
-		"an own machine":    {edit: only(1, func(r *ReplicaReport) { r.Machine = OwnMachine }), elected: groups{1, 2, 3}, done: groups{1, 2, 3}},
+		"an own machine":    {edit: only(1, func(r *ReplicaReport) { r.Machine = machinestate.OwnMachine }), elected: groups{1, 2, 3}, done: groups{1, 2, 3}},
 		"the backup's":      {edit: none, ahead: true, elected: groups{1, 3}, done: groups{1, 3}, problem: "the backup has more"},
 		"given up":          {edit: none, ahead: true, withoutBackup: true, elected: groups{1, 2, 3}, done: groups{1, 2, 3}, newLives: 1},
 		"unreadable":        {edit: none, unreadable: true, problem: "cannot be read"},

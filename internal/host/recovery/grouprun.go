@@ -212,6 +212,26 @@ func (r *rescue) update(v *catalog.View, id wire.GroupID, nodes []wire.NodeID, a
 	if r.latest.Done && !canCommitBarrier {
 		r.initial.Done = true
 	}
+	if g, _ := v.FindGroup(id); r.latest.Done && r.latest.err == nil && r.leader == wire.NoNode {
+		r.latest.err = faultInQuorum(&g, answers)
+	}
+}
+
+// faultInQuorum returns an error if a group cannot elect a leader without a replica that is out of
+// service.
+func faultInQuorum(g *catalog.Group, answers map[wire.NodeID]ReplicaReport) (why error) {
+	working := slices.Clone(g.Members.Voters)
+	for _, n := range g.Members.Voters {
+		if fault := answers[n].Report.Fault; fault != "" {
+			working = without(working, []wire.NodeID{n})
+			why = refusal("its quorum needs the replica at node %d, which does not work (%.200s): "+
+				"fix that, and repeat the command", n, fault)
+		}
+	}
+	if isMajority(working, &g.Members) {
+		return nil
+	}
+	return why
 }
 
 // groupCandidate is nextCandidate for the survivors of a data group.

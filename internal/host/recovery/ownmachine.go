@@ -2,15 +2,14 @@ package recovery
 
 import (
 	"context"
-	"reflect"
 	"time"
 
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/revisions"
 	"flotilla/internal/format/kvwire"
 	"flotilla/internal/format/level"
+	"flotilla/internal/host/replica/machinestate"
 	"flotilla/internal/util/syncutil"
-	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
 
@@ -19,66 +18,12 @@ import (
 // command that the program has not proposed. This file tells the two apart
 // (DESIGN.md#a-programs-own-machines).
 
-// MachineType says what a node can tell of a state machine without calling it. The numbers are sent
-// between nodes.
-type MachineType uint8
-
-const (
-	// UnknownMachine is reported for a keyspace, for a replica without a machine, and by a node
-	// of version 0.10.
-	UnknownMachine MachineType = iota
-	// OwnMachine is the program's own.
-	OwnMachine
-	// KVMachine is the one of package kv.
-	KVMachine
-	// KVWrapper holds a machine of package kv. Only a query shows whether it takes kv's commands.
-	KVWrapper
-)
-
-// maxWrappers bounds the search for a wrapped machine, since machines may refer to each other.
-const maxWrappers = 8
-
-// TypeOf returns the type of m, which may be nil.
-func TypeOf(m multiraft.StateMachine) MachineType {
-	if m == nil {
-		return UnknownMachine
-	}
-	return typeOf(reflect.ValueOf(m), maxWrappers)
-}
-
-// typeOf is TypeOf for a machine or a pointer to one. It looks only into fields that are machines
-// themselves, and at most depth wrappers deep.
-func typeOf(v reflect.Value, depth int) MachineType {
-	for v.Kind() == reflect.Pointer || v.Kind() == reflect.Interface {
-		if v.Kind() == reflect.Pointer && v.IsNil() {
-			v = reflect.Zero(v.Type().Elem()) // the machine may set the field later
-		} else {
-			v = v.Elem()
-		}
-	}
-	if v.Kind() != reflect.Struct || depth < 0 {
-		return OwnMachine
-	}
-	machine := reflect.TypeFor[multiraft.StateMachine]()
-	for i := range v.NumField() {
-		t := v.Field(i).Type()
-		if t == reflect.TypeFor[kvwire.MachineMark]() {
-			return KVMachine
-		}
-		isMachine := t.Implements(machine) || reflect.PointerTo(t).Implements(machine)
-		if isMachine && typeOf(v.Field(i), depth-1) != OwnMachine {
-			return KVWrapper
-		}
-	}
-	return OwnMachine
-}
-
 // machineType returns the type of the machine of this node's replica of a data group.
-func (s *Survivor) machineType(id wire.GroupID) MachineType {
+func (s *Survivor) machineType(id wire.GroupID) machinestate.MachineType {
 	if s.Machine == nil || s.View().NameOf(id) != "" {
-		return UnknownMachine
+		return machinestate.UnknownMachine
 	}
-	return TypeOf(s.Machine(id))
+	return s.Machine(id)
 }
 
 // ownMachineError refuses a query or a command that is meant for the machine of package kv.
@@ -122,7 +67,7 @@ func FirstOfKV(at level.Level, now time.Time) []byte {
 }
 
 // reportedType returns the type that some replica of a group has reported.
-func reportedType(answers map[wire.NodeID]ReplicaReport) (t MachineType) {
+func reportedType(answers map[wire.NodeID]ReplicaReport) (t machinestate.MachineType) {
 	for _, a := range answers {
 		t = max(t, a.Machine)
 	}
@@ -132,8 +77,8 @@ func reportedType(answers map[wire.NodeID]ReplicaReport) (t MachineType) {
 // findMachine sets p.ownMachine, for a group that has a source and is no keyspace. If it cannot
 // tell, it sets p.err.
 func (gs Groups) findMachine(ctx context.Context, p *groupPlan) {
-	if t := reportedType(p.answers); t == OwnMachine || t == KVMachine {
-		p.ownMachine = t == OwnMachine
+	if t := reportedType(p.answers); t == machinestate.OwnMachine || t == machinestate.KVMachine {
+		p.ownMachine = t == machinestate.OwnMachine
 		return
 	}
 
@@ -157,7 +102,7 @@ func HasOwnMachine(ctx context.Context, at CatalogNode, id wire.GroupID) bool {
 		answers := askReplicas(ctx, at, remainingNodes(at.View(), nil), q)[0]
 		for _, a := range answers {
 			if a.Report.Leads {
-				return reportedType(answers) == OwnMachine
+				return reportedType(answers) == machinestate.OwnMachine
 			}
 		}
 		if syncutil.Sleep(ctx, stepInterval) != nil {

@@ -9,6 +9,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
+	"flotilla/internal/host/replica/machinestate"
 	"flotilla/kv"
 	"flotilla/quictransport/peerrpc"
 	"flotilla/raft/multiraft"
@@ -33,18 +34,18 @@ func TestTypeOfMachine(t *testing.T) {
 	loop.StateMachine = loop
 	for name, c := range map[string]struct {
 		machine multiraft.StateMachine
-		want    MachineType
+		want    machinestate.MachineType
 	}{
-		"none":          {nil, UnknownMachine},
-		"kv":            {kv.New(), KVMachine},
-		"own":           {&ownMachine{}, OwnMachine},
-		"wrapped own":   {wrapper{ownMachine{}}, OwnMachine},
-		"wrapped twice": {&wrapper{wrapper{kv.New()}}, KVWrapper},
-		"held":          {&holder{inner: kv.New()}, KVWrapper},
-		"held later":    {&holder{}, KVWrapper},
-		"a loop":        {loop, OwnMachine},
+		"none":          {nil, machinestate.UnknownMachine},
+		"kv":            {kv.New(), machinestate.KVMachine},
+		"own":           {&ownMachine{}, machinestate.OwnMachine},
+		"wrapped own":   {wrapper{ownMachine{}}, machinestate.OwnMachine},
+		"wrapped twice": {&wrapper{wrapper{kv.New()}}, machinestate.KVWrapper},
+		"held":          {&holder{inner: kv.New()}, machinestate.KVWrapper},
+		"held later":    {&holder{}, machinestate.KVWrapper},
+		"a loop":        {loop, machinestate.OwnMachine},
 	} {
-		if got := TypeOf(c.machine); got != c.want {
+		if got := machinestate.TypeOf(c.machine); got != c.want {
 			t.Errorf("%s: got %d, want %d", name, got, c.want)
 		}
 	}
@@ -56,7 +57,7 @@ func TestSurvivorShieldsAnOwnMachineFromAnOldDirector(t *testing.T) {
 	calls := peerrpc.New(1, nil)
 	s := &Survivor{
 		View:    func() *catalog.View { return new(catalog.View) },
-		Machine: func(wire.GroupID) multiraft.StateMachine { return ownMachine{} },
+		Machine: func(wire.GroupID) machinestate.MachineType { return machinestate.OwnMachine },
 	}
 	s.Serve(calls)
 	_, err := queryService.Call(t.Context(), calls, 1, replicaQuery{1, kv.AppendGet(nil, []byte{0})})
@@ -72,14 +73,14 @@ func TestSurvivorShieldsAnOwnMachineFromAnOldDirector(t *testing.T) {
 func TestOnlyAnOwnMachineNeedsUpgradedSurvivors(t *testing.T) {
 	for _, machine := range []multiraft.StateMachine{kv.New(), ownMachine{}} {
 		n := newLastNode(2, func(_ wire.GroupID, r *ReplicaReport) {
-			r.Top, r.Machine = level.Version10, UnknownMachine
+			r.Top, r.Machine = level.Version10, machinestate.UnknownMachine
 		})
 		queryService.Serve(n, func(_ context.Context, _ wire.NodeID, q replicaQuery) ([]byte, error) {
 			return machine.Query(q.Query)
 		})
 		_, err := Groups{At: n}.Plan(t.Context(), ops.LostGroups{})
 		isRefused := wire.CodeOf(err) == wire.CodeUnsafe && strings.Contains(err.Error(), "upgrade node 1")
-		if isKV := TypeOf(machine) == KVMachine; isKV && err != nil || !isKV && !isRefused {
+		if isKV := machinestate.TypeOf(machine) == machinestate.KVMachine; isKV && err != nil || !isKV && !isRefused {
 			t.Errorf("the plan for %T: %v", machine, err)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"flotilla/epoch"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/host/recovery/passedover"
+	"flotilla/internal/host/replica/machinestate"
 	"flotilla/internal/sys/crashpoint"
 	"flotilla/raft"
 	"flotilla/raft/multiraft"
@@ -65,8 +66,8 @@ type Survivor struct {
 	// GivenUp and StoreGivenUp are like Gone and Store, for the directories of lost disks.
 	GivenUp      []wire.Directory
 	StoreGivenUp func([]wire.Directory) error
-	// Machine returns the state machine of a replica, or nil. The simulator leaves it nil.
-	Machine func(wire.GroupID) multiraft.StateMachine
+	// Machine returns the type of a replica's state machine. The simulator leaves it nil.
+	Machine func(wire.GroupID) machinestate.MachineType
 	// Keeper sets aside the replicas that a recovery passes over, and Kept is told of each new
 	// folder. Only the simulator, which has no files, leaves them nil.
 	Keeper *passedover.Keeper

@@ -229,15 +229,29 @@ func (k *Keeper) unkept(view *catalog.View, replicas []Replica) (due []holding, 
 
 		// A recovery ends with a change of the members, so a later recovery gives another line.
 		g, _ := view.FindGroup(r.Group)
-		lastTerm, _ := k.log.Term(r.Group, h.log.Last)
+		last := k.lastNonEmpty(r.Group, &h.log)
+		lastTerm, _ := k.log.Term(r.Group, last)
 		h.line = fmt.Sprintf("group %d fate %d members %d last %d term %d",
-			r.Group, r.Fate, g.Members.Index, h.log.Last, lastTerm)
+			r.Group, r.Fate, g.Members.Index, last, lastTerm)
 		if !kept[h.line] {
 			kept[h.line] = true
 			due = append(due, h)
 		}
 	}
 	return due, nil
+}
+
+// lastNonEmpty returns the end of a log without the empty entries that elections have appended.
+// Those are not worth another folder, and copying a directory can itself cause an election.
+func (k *Keeper) lastNonEmpty(id wire.GroupID, log *wire.GroupState) wire.Index {
+	last := log.Last
+	for ; last >= max(log.First, 1); last-- {
+		entries, err := k.log.Entries(id, nil, last, last+1, 1)
+		if err != nil || len(entries) == 0 || entries[0].Kind != wire.EntryEmpty {
+			break
+		}
+	}
+	return last
 }
 
 // addSnapshots adds the group's snapshots among all, and returns how far the intact ones reach.

@@ -11,4 +11,6 @@
 // stores only the index, because Restore is not told the term.
 //
 // [NoteKinds] keeps the machine version with which each kind of machine came to the node.
+//
+// [TypeOf] tells the machine of package kv from a program's own, for a recovery.
 package machinestate

@@ -11,6 +11,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/host/replica/aside"
+	"flotilla/internal/host/replica/machinestate"
 	"flotilla/internal/host/replica/owner"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/logstore"
@@ -42,7 +43,7 @@ var (
 	restoredFolders = []string{"snap", "recv", "log"}
 	// nodeFolders are all folders of a node. They may exist in the target directory, if they are
 	// empty.
-	nodeFolders = append([]string{keyspacesName}, restoredFolders...)
+	nodeFolders = append([]string{keyspacesName, machinestate.Folder}, restoredFolders...)
 	// allowedEntries may exist in the target directory, whatever they contain.
 	allowedEntries = []string{"tls", lostFound, aside.Dir, aside.LabelFile, owner.ProofFile}
 )

@@ -21,6 +21,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/host/replica/machinestate"
 	"flotilla/internal/host/replica/owner"
 	"flotilla/internal/host/starts"
 	"flotilla/mvcc"
@@ -31,7 +32,7 @@ import (
 
 // Finding is one piece of damage, or a keyspace's file that could not be read.
 type Finding struct {
-	// Part is "catalog", "starts", "log", "keyspaces" or "snapshots".
+	// Part is "catalog", "starts", "log", "keyspaces", "machines" or "snapshots".
 	Part string `json:"part"`
 	// Group is the affected group, or nil if the finding is about a file.
 	Group *wire.GroupID `json:"group,omitempty"`
@@ -111,7 +112,11 @@ func Verify(dir string, wait time.Duration, report func(Finding)) error {
 // fails the check of its files.
 func verifyOwners(dir string, view *catalog.View, report func(Finding)) {
 	folders := []struct{ name, part string }{
-		{"log", "log"}, {flotilla.KeyspaceDir, "keyspaces"}, {"snap", "snapshots"}, {"recv", "snapshots"},
+		{"log", "log"},
+		{flotilla.KeyspaceDir, "keyspaces"},
+		{"snap", "snapshots"},
+		{"recv", "snapshots"},
+		{machinestate.Folder, "machines"},
 	}
 	for _, folder := range folders {
 		_, err := owner.Check(filepath.Join(dir, folder.name), view.Identity)

@@ -173,7 +173,7 @@ const roleOf = (r, g) => r.node === String(g.leader) ? "leads" : g.learners.map(
 
 function replica(r, g) {
   const role = roleOf(r, g);
-  const remark = { ok: "", lagging: `${count(r.lag)} behind` }[r.state] ?? r.state.replaceAll("_", " ");
+  const remark = { ok: "", lagging: r.applied ? `${count(r.lag)} behind` : "empty" }[r.state] ?? r.state.replaceAll("_", " ");
   const chip = el("span", `chip ${role} ${toneOf(r.state)}`, remark ? `${r.node} · ${remark}` : r.node);
   chip.title = r.reason ?? role;
   return chip;
@@ -183,7 +183,7 @@ function group(g, keyspace) {
   const replicas = g.replicas ?? [...g.voters, ...g.learners].map(id => ({ node: String(id), state: "ok", applied: g.commit, lag: 0 }));
   const note = text => text ? el("span", "soft", " " + text) : "";
   return el("tr", "",
-    el("td", "", g.id, ...keyspace ? [" ", link(keyspace, { keyspace })] : [note(g.id === 0 ? "catalog" : g.kind)]),
+    el("td", "", g.id, ...keyspace ? [" ", link(keyspace, { keyspace })] : [note(g.id === 0 ? "catalog" : g.name || g.kind)]),
     el("td", "", badge(g.state ?? "unknown"), note(g.short && `${g.voters_due - g.short} of ${g.voters_due} voters`)),
     el("td", "", ...replicas.map(r => replica(r, g)), note(g.moving && "moving to " + g.wanted_voters.join(", "))),
     el("td", "number soft", replicas.map(r => r.applied ? count(r.lag) : "–").join(" · ")),

@@ -291,10 +291,11 @@ func groupTable(sh *shell.Shell, self wire.NodeID, groups []client.GroupStatus) 
 }
 
 // lags returns one value for each replica of g. That is its lag if it is ok or lagging, and
-// otherwise its state.
+// otherwise its state. A replica that has applied nothing shows its state too, because a restored
+// log begins at an index that says nothing about its length.
 func lags(g client.GroupStatus) (cells []any) {
 	for _, r := range g.Replicas {
-		if r.State == protocol.ReplicaOK || r.State == protocol.ReplicaLagging {
+		if r.State == protocol.ReplicaOK || (r.State == protocol.ReplicaLagging && r.Applied > 0) {
 			cells = append(cells, r.Lag)
 		} else {
 			cells = append(cells, r.State)

@@ -102,8 +102,8 @@ func (g *Group) QueryAt(ctx context.Context, request []byte) ([]byte, Cursor, er
 //
 // While the loop runs, this node's replica keeps the entries that it has yet to yield: up to
 // 256 MiB of them, less on a node with over 16 groups, and none if the disk is low on space. After
-// ErrCompacted it keeps new entries in the same way until the next call of Changes, for five
-// minutes at most, so that there is time to load the state. Other nodes keep nothing for a reader.
+// a reader has fallen too far behind, it keeps new entries in the same way for five minutes, so
+// that there is time to load the state. Other nodes keep nothing for a reader.
 func (g *Group) Changes(ctx context.Context, after Cursor) iter.Seq2[Change, error] {
 	return func(yield func(Change, error) bool) {
 		restore := g.impl().RestoreMark()

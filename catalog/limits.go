@@ -23,8 +23,7 @@ const (
 	maxName = 63
 	// maxPlainName bounds the name of a named group. It has room for a prefix and three UUIDs.
 	maxPlainName = 128
-	// maxUsedID bounds View.Spent. All group ids below View.Spent have been used. It leaves ample
-	// room for further ids.
+	// maxUsedID bounds View.Spent. It leaves ample room for further ids.
 	maxUsedID = 1 << 62
 	// maxTokens bounds the join tokens that are valid at one time. It is low because a person asks
 	// for each token.

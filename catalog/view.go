@@ -161,9 +161,9 @@ type View struct {
 	// Finalized is the upgrade level if that is above 3, and otherwise 0. Use the method Level,
 	// which works for every cluster.
 	Finalized Level
-	// Spent marks the group ids that have been used: all ids below it. If such an id is in neither
-	// Groups nor Imports, its group was deleted, and its tombstone was garbage-collected. The
-	// method Swept tests for that.
+	// Spent is the lowest group id that the cluster may still pick. A lower id that is in neither
+	// Groups nor Imports was skipped by a recovery or a restore, or its group was deleted and its
+	// tombstone garbage-collected. The method Swept tests for the latter.
 	Spent wire.GroupID
 	// Names is an index of the keyspaces, sorted by name. It is derived from Groups.
 	Names []Keyspace

@@ -82,13 +82,15 @@ func TestResyncEndsUnderHeavyWrites(t *testing.T) {
 		if err := attempt(); !errors.Is(err, flotilla.ErrCompacted) {
 			t.Fatalf("the first attempt: %v", err)
 		}
+		// Another reader that comes and goes meanwhile does not end the hold.
+		other := subscribeNow(t, c.at(1))
+		c.write(1, 0)
+		check(t, other.readThrough(c.written))
+		other.stop()
 		check(t, attempt())
-		if err := attempt(); !errors.Is(err, flotilla.ErrCompacted) {
-			t.Fatalf("the log is still held after the reader has come back: %v", err)
-		}
 		time.Sleep(6 * time.Minute)
 		if err := attempt(); !errors.Is(err, flotilla.ErrCompacted) {
-			t.Fatalf("the log is still held for a reader that has not come back: %v", err)
+			t.Fatalf("the log is still held after five minutes: %v", err)
 		}
 	})
 }
@@ -136,6 +138,27 @@ func TestFeedLeavesAReplicaThatStopsApplying(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestNamedGroupIsEnsuredBesideAReplicaThatStopsApplying(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var troubles [4]func() error
+		c := clustertest.StartEach(t, 3, func(id flotilla.NodeID) flotilla.Config {
+			cfg := feedConfig(3)
+			cfg.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return &troubledTally{trouble: &troubles[id]} }
+			return cfg
+		})
+		g, err := c.Node(1).Admin().EnsureNamedGroup(t.Context(), "a", flotilla.GroupSpec{})
+		check(t, err)
+		leader := c.Leader(g.ID())
+		sick := leader%3 + 1
+		troubles[sick] = func() error { return flotilla.ErrNoSpace }
+		_, err = c.Node(leader).Group(g.ID()).ProposeWait(t.Context(), nil)
+		check(t, err)
+		time.Sleep(5 * time.Second)
+		_, err = c.Node(sick).Admin().EnsureNamedGroup(t.Context(), "a", flotilla.GroupSpec{})
+		check(t, err)
+	})
 }
 
 // keptTally is a Durable machine whose state outlasts its node.

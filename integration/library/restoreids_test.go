@@ -2,6 +2,7 @@ package library_test
 
 import (
 	"errors"
+	"math"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -124,6 +125,31 @@ func TestReaderOfCommandsNoticesARestore(t *testing.T) {
 }
 
 // The second group 7 has the same indexes and terms as the one that the restore has lost.
+func TestIndexBeyondALostGroupsNamesakeIsRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, 1, withShards())
+		backup := c.Backup()
+		check(t, c.Node(1).Admin().EnsureGroup(t.Context(), 7, "shard", nil))
+		for range 10 {
+			add(t, c.Node(1), 7, 1)
+		}
+		_, seen, err := c.Node(1).Group(7).Commands(0, math.MaxInt64, 1<<20)
+		check(t, err)
+
+		c.Restore(backup)
+		check(t, c.Node(1).Admin().EnsureGroup(t.Context(), 7, "shard", nil))
+		add(t, c.Node(1), 7, 1)
+		g := c.Node(1).Group(7)
+		if _, _, err := g.Commands(seen, math.MaxInt64, 1<<20); !errors.Is(err, flotilla.ErrCompacted) {
+			t.Errorf("the lost group's index %d: %v, want ErrCompacted", seen, err)
+		}
+		commands, last, err := g.Commands(0, math.MaxInt64, 1<<20)
+		if _, _, atEnd := g.Commands(last, math.MaxInt64, 1<<20); len(commands) != 1 || err != nil || atEnd != nil {
+			t.Errorf("a new reader gets %d commands and %v, and then %v", len(commands), err, atEnd)
+		}
+	})
+}
+
 func TestCursorOfALostGroupDoesNotFitItsNamesake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, 1, withShards())

@@ -22,6 +22,10 @@ func (g *Group) Commands(after, through Index, maxBytes int) (commands []Command
 			Detail: "no replica serves here",
 		}
 	}
+	// A restore may have lost an earlier group of this id, whose log was longer.
+	if log, _ := g.host.dir.Log.State(g.id); after > log.Last && g.RestoreMark() != 0 {
+		return nil, after, wire.ErrCompacted
+	}
 	through = min(through, s.Commit)
 	if through <= after {
 		return nil, after, nil

@@ -114,7 +114,10 @@ func (h *Host) awaitOpenOrDeleted(ctx context.Context, id GroupID) error {
 func (g *Group) readWithoutQuery(ctx context.Context) error {
 	entry, _ := g.host.View().PeekGroup(g.id)
 	if g.host.engine.HasApplied(g.id, entry.SinceOf(g.host.NodeID())) {
-		return g.host.catchUpHere(ctx, g.id)
+		// With CodeNotLeader, the local replica says that it has stopped applying.
+		if err := g.host.catchUpHere(ctx, g.id); wire.CodeOf(err) != wire.CodeNotLeader {
+			return err
+		}
 	}
 	_, err := catchUpService.CallMember(ctx, g, g.id)
 	return err

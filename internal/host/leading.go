@@ -13,7 +13,7 @@ import (
 
 // WhileLeader calls work each time that this node becomes the group's leader.
 func (g *Group) WhileLeader(ctx context.Context, work func(ctx context.Context)) {
-	ctx, cancel := g.host.untilStopped(ctx)
+	ctx, cancel := g.host.whileRunning(ctx)
 	defer cancel()
 	if g.host.WaitFloor(ctx) != nil {
 		return
@@ -30,7 +30,7 @@ func (g *Group) WhileLeader(ctx context.Context, work func(ctx context.Context))
 
 // WhileLeader runs a job for each group of a kind that this node leads.
 func (h *Host) WhileLeader(ctx context.Context, kind string, work func(context.Context, *Group)) {
-	ctx, cancel := h.untilStopped(ctx)
+	ctx, cancel := h.whileRunning(ctx)
 	defer cancel()
 	if h.WaitFloor(ctx) != nil {
 		return
@@ -110,19 +110,7 @@ func (j *leaderJobs) isDue(ctx context.Context, id GroupID) bool {
 	return isOfKind && j.host.mayWork(ctx) && j.host.Group(id).jobTerm() != 0
 }
 
-// untilStopped returns a context that ends with ctx, and also when the node closes or fails.
-func (h *Host) untilStopped(ctx context.Context) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancel(ctx)
-	stopOnClose := context.AfterFunc(h.ctx, cancel)
-	stopOnFailure := context.AfterFunc(h.failCtx, cancel)
-	return ctx, func() {
-		stopOnClose()
-		stopOnFailure()
-		cancel()
-	}
-}
-
-// mayWork reports whether a job may begin. A context from untilStopped ends a moment later than the
+// mayWork reports whether a job may begin. A context from whileRunning ends a moment later than the
 // node's own, which is what ends awaitStatus.
 func (h *Host) mayWork(ctx context.Context) bool { return ctx.Err() == nil && h.ctx.Err() == nil }
 

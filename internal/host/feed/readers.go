@@ -66,12 +66,6 @@ func (rs *Readers) Open(after Cursor) *Reader {
 	r := &Reader{all: rs, group: g, openedAt: g.reads.addReader()}
 	r.neededAfter.Store(uint64(after.Index))
 	g.readers[r] = struct{}{}
-
-	// This may be a reader that has come back. Its own hold then takes over.
-	if len(g.resyncs) > 0 && g.resyncs[0].after <= after.Index {
-		g.resyncs[0].expiry.Stop()
-		g.resyncs = slices.Delete(g.resyncs, 0, 1)
-	}
 	return r
 }
 
@@ -85,7 +79,8 @@ func (r *Reader) Close() {
 }
 
 // HoldForResync is called before Close for a reader that has to load the state again. It holds the
-// log after the given index until a reader is opened there or later, or for resyncTime.
+// log after the given index for resyncTime. A later Open does not end that, since it may be
+// another reader's.
 //
 // Nothing else holds the log between the query for the state and the next Open. If loading the
 // state takes longer than a busy group keeps its entries, every new cursor would come too late.

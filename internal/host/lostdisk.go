@@ -27,7 +27,7 @@ func (h *Host) GiveUpDisks(ctx context.Context, nodes ...NodeID) error {
 
 // waitingNodes returns the value of Health.Waiting.
 func (h *Host) waitingNodes() (ids []NodeID) {
-	if h.isUndecided() && h.founding.lostDisk.Load() {
+	if h.isJoiningAgain() {
 		return []NodeID{h.NodeID()}
 	}
 	for _, admission := range h.steward.Waiting() {

@@ -140,7 +140,7 @@ func (h *Host) openRecovery(ctx context.Context) error {
 		Top:       probe.From(ctx).TopLevel,
 		Connected: func() []NodeID { return slices.Collect(maps.Keys(h.connected())) },
 		Starting: func() bool {
-			return time.Since(h.engineStartedAt) < peerContactElections*h.cfg.ElectionTimeout
+			return h.isJoiningAgain() || time.Since(h.engineStartedAt) < peerContactElections*h.cfg.ElectionTimeout
 		},
 		Keeper: passedover.New(h.ctx, h.cfg.Dir, h.dir.Log, h.View).Beside(h.machines),
 		Kept: func(folder string, groups int) {

@@ -71,6 +71,9 @@ func (h *Host) joinAfterLostDisk(ctx context.Context) error {
 	return nil
 }
 
+// isJoiningAgain reports whether the node is in the course of joinAfterLostDisk.
+func (h *Host) isJoiningAgain() bool { return h.isUndecided() && h.founding.lostDisk.Load() }
+
 // supersededBecause is the error of a node that could not join while it runs.
 func (h *Host) supersededBecause(err error) error {
 	return fmt.Errorf("node %d: %w: %w", h.NodeID(), datadir.ErrSuperseded, err)

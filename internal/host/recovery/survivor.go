@@ -50,7 +50,8 @@ type Survivor struct {
 	// Connected returns the peers that this node has a connection to.
 	Connected func() []wire.NodeID
 	// Starting reports whether the node has started so recently that it may not yet be connected to
-	// all running peers.
+	// all running peers. It also holds for a node that joins on a new disk, which the survivors
+	// accept before it has heard of its admission.
 	Starting func() bool
 	// Gone lists the lost nodes, whose connections are refused (shut out), sorted. The caller sets
 	// the initial list, and must not use the field afterwards.

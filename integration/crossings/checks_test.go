@@ -50,6 +50,14 @@ func (w *crossing) check() {
 		}
 	}
 	atEach((*crossing).awaitCatalog)
+	if w.noKeyspaces {
+		w.checkKV()
+		if w.administrable() {
+			w.checkProperties()
+		}
+		w.checkEmbedder()
+		return
+	}
 	if w.other != nil {
 		if slices.ContainsFunc(sites, func(w *crossing) bool {
 			return !w.declared.IsZero() || !w.view().Standby().IsZero()

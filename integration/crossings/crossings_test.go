@@ -61,6 +61,7 @@ func crossingSteps() []crossingStep {
 		adviceSteps,
 		bucketSteps,
 		embedderSteps,
+		namedSteps,
 		asideSteps,
 		reuseSteps,
 	)
@@ -113,11 +114,11 @@ func eachSeed(t *testing.T, quick, long uint64, run func(*testing.T, uint64)) ui
 func TestCrossings(t *testing.T) {
 	taken, advice, orders := map[string]int{}, newAdviceTally(), map[string]int{}
 	disturbed, atTheBucket, judged := map[string]int{}, map[string]int{}, keyTally{}
-	atSeals, reused := sealTally{}, reuseTally{}
+	atSeals, reused, embedded := sealTally{}, reuseTally{}, embedderTally{}
 	seeds := eachSeed(t, 3, 80, func(t *testing.T, seed uint64) {
 		w := newCrossing(t, seed, cmp.Or(*crossingSites, 1+weightIf(seed%5 == 3, 1)), false)
 		w.tally, w.disturbed, w.judged, w.atSeals = advice, disturbed, judged, atSeals
-		w.reused = reused
+		w.reused, w.seenOfEmbedder = reused, embedded
 		w.beginWithReaders(atTheBucket)
 		for range *crossingLength {
 			site, step, k := w.draw()
@@ -133,6 +134,11 @@ func TestCrossings(t *testing.T) {
 	t.Log("commands disturbed:", disturbed)
 	atSeals.report(t, seeds)
 	reused.report(t, seeds, 300)
+	if isFullRun(seeds) {
+		embedded.report(t, namedRecovered+memoryKind, namedRecovered+directoryKind, recoveryLostSeen, restoredWithReader)
+	} else {
+		embedded.report(t)
+	}
 	checkBucketWasTried(t, seeds, atTheBucket)
 	advice.report(t, seeds)
 	judged.report(t, inKeyspace)
@@ -194,7 +200,7 @@ func (w *crossing) draw() (*crossing, crossingStep, *tenant) {
 	}
 	var pool []*choice
 	for _, site := range w.sites {
-		for _, s := range crossingSteps() {
+		for _, s := range slices.Concat(crossingSteps(), w.extraSteps) {
 			if w.drawsOnly != nil && !slices.Contains(w.drawsOnly, s.name) {
 				continue
 			}
@@ -221,7 +227,7 @@ func (w *crossing) takeIfApplies(name string) bool {
 func (w *crossing) take(step crossingStep, k *tenant) {
 	w.history = append(w.history, w.prefix()+step.name)
 	w.note("")
-	if len(w.history)%2 == 1 {
+	if len(w.history)%2 == 1 && !w.noKeyspaces {
 		w.addAnyClient()
 	}
 	beside := w.beginReaders(step)
@@ -232,7 +238,9 @@ func (w *crossing) take(step crossingStep, k *tenant) {
 	w.check()
 	beside.judge()
 	w.checkAdviceHasWorked()
-	w.checkRecoverable()
+	if !w.noKeyspaces {
+		w.checkRecoverable()
+	}
 	w.random = rand.New(rand.NewPCG(w.seed, uint64(len(w.history))))
 }
 
@@ -247,6 +255,9 @@ func (w *crossing) windDown() {
 				site.takeIfApplies(name)
 			}
 		}
+	}
+	for _, site := range filtered(w.sites, (*crossing).runs) {
+		site.recallSubscribers()
 	}
 	for range *crossingAdvice {
 		oneOf(w, w.sites...).takeIfApplies(followAdvice)

@@ -16,15 +16,14 @@ import (
 	"flotilla"
 )
 
-// diskKind names the embedder's machine in Config.Kinds.
-const diskKind = "on-disk"
-
 // diskMachine is an embedder's Durable machine. Its state is the list of the commands that it has
 // applied. It does no more than the contract demands: most commands reach its file only with a
 // later one, so a node that is killed loses them.
 type diskMachine struct {
 	path string
 	diskState
+	// onApply, if set, gets the state after each change.
+	onApply func([]string)
 }
 
 // diskState is the content of a diskMachine's file.
@@ -38,15 +37,6 @@ func diskFolder(dir string) string { return dir + ".machines" }
 
 func diskFile(dir string, id flotilla.GroupID) string {
 	return filepath.Join(diskFolder(dir), fmt.Sprint(uint64(id)))
-}
-
-// addDiskKind lets a node run groups of diskKind.
-func addDiskKind(c *flotilla.Config) {
-	dir := c.Dir
-	c.Kinds = map[string]flotilla.Kind{diskKind: {}}
-	c.OpenKind = func(_ string, id flotilla.GroupID) (flotilla.StateMachine, error) {
-		return openDiskMachine(diskFile(dir, id))
-	}
 }
 
 // openDiskMachine returns the machine whose file is at path. It is empty if there is no such file.
@@ -90,6 +80,7 @@ func (m *diskMachine) Apply(batch []flotilla.Command) ([][]byte, error) {
 	for _, c := range batch {
 		m.Index, m.Commands = c.Index, append(m.Commands, string(c.Data))
 	}
+	m.report()
 	if len(m.Commands)%3 != 1 {
 		return nil, nil
 	}
@@ -110,7 +101,14 @@ func (m *diskMachine) Restore(at flotilla.Index, state io.Reader) error {
 		return err
 	}
 	m.diskState = diskState{at, strings.Fields(string(text))}
+	m.report()
 	return m.store()
+}
+
+func (m *diskMachine) report() {
+	if m.onApply != nil {
+		m.onApply(m.Commands)
+	}
 }
 
 // stallFile is the file that makes the Close of the machine at path stall. Host.Kill waits for a

@@ -28,6 +28,11 @@
 // tenant's key, and no restore with another policy than the tenant's last. TestNamesAreUsedAgain
 // draws mostly such steps, and TestNameIsNoTenant has fixed ones.
 //
+// An embedder's groups take part too, in memory and on disk, with readers of their change feeds. No
+// command may be doubled, skipped in silence, or lost although a survivor has applied it.
+// TestNamedGroupsAreRecovered draws mostly such steps, at a site without keyspaces, and
+// TestNamedGroupStories has fixed ones.
+//
 // TestRaces has two operators give commands at once. The steps cannot overlap, because each changes
 // the model as it goes. So a race has a small state of its own, and each command a pure
 // specification on that state. Some order of the commands must explain the result.
@@ -56,8 +61,6 @@
 //   - reuse_test.go: passing a name on, restoring earlier tenants, resuming, and moving the backup
 //   - reserved_test.go: giving a used name, when that must be refused, and lifting its reservation
 //   - nodes_test.go: members, groups and faults
-//   - embedder_test.go: the groups of an embedder's machine, and the checks of its files
-//   - diskmachine_test.go: that machine
 //   - recover_test.go: recoveries, and what they may lose
 //   - aside_test.go: setting a keyspace aside, and saving and discarding a node's folders
 //   - alive_test.go: the commands that give something up, for what is in truth alive
@@ -69,6 +72,15 @@
 //   - links_test.go: following a source, switching, and the way back
 //   - sites_test.go: the second site, and the loss of a site or of the network between the two
 //   - declared_test.go: declaring a standby site and failing over, and what a declaration must do
+//
+// The embedder:
+//   - embedder_test.go: the model of its groups, their steps, and the checks of commands and files
+//   - named_test.go: ensuring and deleting named groups, and the checks of names, ids and replicas
+//   - feed_test.go: the readers of the change feed, and the causes that their errors need
+//   - embedderloss_test.go: what a recovery or a restore must keep of its groups, and the counts
+//   - program_test.go: a site without keyspaces, its recoveries and restores, and its tests
+//   - diskmachine_test.go: the machine with a file of its own
+//   - machines_test.go: the other machines, and the record of what all were told
 //
 // What happens in the course of a command:
 //   - disturbed_test.go: giving a command, disturbing it, and what a refusal must leave unchanged

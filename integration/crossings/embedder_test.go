@@ -5,7 +5,6 @@ package crossings
 import (
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"maps"
 	"math"
@@ -19,73 +18,165 @@ import (
 
 	"flotilla"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/operator/clusterrestore"
-	"flotilla/raft/wire"
-	"flotilla/salvage"
+	"flotilla/internal/host/replica/machinestate"
 )
 
-// diskGroup is what the model knows of a group of the embedder's machine.
-type diskGroup struct {
-	// sent has the commands that the group may have, in the order in which they were proposed.
+// embedding is what the model knows of the embedder's groups at one site.
+type embedding struct {
+	// ownGroups has those that exist. everGroups also has those that were deleted or lost, which a
+	// recovery or a restore can bring back.
+	ownGroups, everGroups map[flotilla.GroupID]*ownGroup
+	// usedIDs has the id of every group of any kind that the site has had, also before a restore.
+	usedIDs map[flotilla.GroupID]bool
+	// hasRestoredIDs says that the site's catalog comes from a restore.
+	hasRestoredIDs bool
+	subscribers    []*subscriber
+	// savedArchives and wiped are used only at a site without keyspaces. wiped has the nodes that
+	// the present step starts on empty disks.
+	savedArchives []savedArchive
+	wiped         []flotilla.NodeID
+}
+
+func newEmbedding() embedding {
+	return embedding{
+		ownGroups:  map[flotilla.GroupID]*ownGroup{},
+		everGroups: map[flotilla.GroupID]*ownGroup{},
+		usedIDs:    map[flotilla.GroupID]bool{},
+	}
+}
+
+// ownGroup is what the model knows of a group with one of the embedder's machines. Each command is
+// proposed only once.
+type ownGroup struct {
+	id         flotilla.GroupID
+	kind, name string
+	// replicas has each GroupSpec.Replicas that it has had. The last one is in effect.
+	replicas []int
+
+	// proposed has all commands that it was ever sent. follows has those that were seen in any
+	// state, each with the one before it. Neither forgets what a recovery or a restore has lost.
+	proposed map[string]bool
+	follows  map[string]string
+
+	// sent has the commands that the group may have now, in the order in which they were proposed.
 	sent []string
 	// acknowledged has those that it must have, each with its index.
 	acknowledged map[string]flotilla.Index
-	// stored has the nodes that had a file of it at the last check.
-	stored []flotilla.NodeID
+	// history is its state at the last linearizable read.
+	history []string
+}
+
+func (g *ownGroup) String() string {
+	return fmt.Sprintf("group %d (%s)", g.id, strings.TrimSpace(g.kind+" "+g.name))
 }
 
 // embeds reports whether the seed has an embedder's groups. Those that have none are cheaper, and
 // draw the other steps more often.
-func (w *crossing) embeds() bool { return !w.rightsOnly && w.seed%3 == 0 }
+func (w *crossing) embeds() bool { return w.noKeyspaces || !w.rightsOnly && w.seed%3 == 0 }
 
-// workingDiskGroups returns the embedder's groups that have a quorum.
-func (w *crossing) workingDiskGroups() []flotilla.GroupID {
-	return filtered(slices.Sorted(maps.Keys(w.diskGroups)), w.hasQuorum)
+// workingOwnGroups returns the embedder's groups that have a quorum, sorted by id.
+func (w *crossing) workingOwnGroups() (all []*ownGroup) {
+	for _, id := range filtered(slices.Sorted(maps.Keys(w.ownGroups)), w.hasQuorum) {
+		all = append(all, w.ownGroups[id])
+	}
+	return all
 }
 
-func (w *crossing) drawDiskGroup() flotilla.GroupID {
-	id := oneOf(w, w.workingDiskGroups()...)
+// workingDiskGroups returns those of diskKind.
+func (w *crossing) workingDiskGroups() []*ownGroup {
+	return filtered(w.workingOwnGroups(), func(g *ownGroup) bool { return g.kind == diskKind })
+}
+
+func (w *crossing) drawGroup(among []*ownGroup) flotilla.GroupID {
+	id := oneOf(w, among...).id
 	w.note("%d", id)
 	return id
 }
 
+func hasOwnGroup(w *crossing) bool  { return len(w.workingOwnGroups()) > 0 }
 func hasDiskGroup(w *crossing) bool { return len(w.workingDiskGroups()) > 0 }
 
+const createOnDisk = "create a group on disk"
+
 var embedderSteps = []crossingStep{
-	{"create a group on disk", rows(ops.CreateGroup), func(w *crossing, _ *tenant) int {
-		return weightIf(w.embeds() && w.administrable() && w.takesGroups(), 90/(1+8*len(w.diskGroups)))
-	}, func(w *crossing, _ *tenant) {
-		id, err := w.operator().CreateGroup(w.ctx(), diskKind, nil)
-		w.note("%d", id)
-		w.must(err)
-		w.diskGroups[id] = &diskGroup{acknowledged: map[string]flotilla.Index{}}
-		w.eventually(time.Second, func() error { return w.checkDiskGroup(id) })
-	}},
-	{"delete a group on disk", rows(ops.DeleteGroup), onCluster(12, hasDiskGroup), func(w *crossing, _ *tenant) {
-		id := w.drawDiskGroup()
+	{createOnDisk, rows(ops.CreateGroup), func(w *crossing, _ *tenant) int {
+		return weightIf(w.canEnsure(), 90/(1+8*len(w.ownGroups)))
+	}, func(w *crossing, _ *tenant) { w.createOwnGroup(diskKind) }},
+	{"delete a group of the embedder", rows(ops.DeleteGroup), onCluster(6, hasOwnGroup), func(w *crossing, _ *tenant) {
+		id := w.drawGroup(w.workingOwnGroups())
 		w.must(w.operator().DeleteGroup(w.ctx(), id))
-		delete(w.diskGroups, id)
+		delete(w.ownGroups, id)
 	}},
 	{"kill a node that erases a group", rows(ops.DeleteGroup), onCluster(12, func(w *crossing) bool {
 		return hasDiskGroup(w) && w.whole()
 	}), (*crossing).killDuringErasure},
-	{"snapshot a group on disk", nil, when(12, hasDiskGroup), func(w *crossing, _ *tenant) {
-		id := w.drawDiskGroup()
+	{"snapshot a group of the embedder", nil, when(12, hasOwnGroup), func(w *crossing, _ *tenant) {
+		id := w.drawGroup(w.workingOwnGroups())
 		for _, node := range w.in(up) {
-			if host := w.cluster.Node(node).Host; hasReplica(host, id) {
-				w.eventually(time.Second, func() error { return errOf(host.Group(id).Snapshot(w.ctx())) })
-			}
+			host := w.cluster.Node(node).Host
+			w.eventually(time.Second, func() error {
+				if !hasReplica(host, id) {
+					return nil
+				}
+				return errOf(host.Group(id).Snapshot(w.ctx()))
+			})
 		}
 	}},
 	{"a machine loses its file", nil, onCluster(12, func(w *crossing) bool {
 		return hasDiskGroup(w) && w.whole() && len(w.in(up)) >= 3
 	}), (*crossing).loseDiskFile},
+	// A node cannot read the backup of its keyspaces, which may have more than the survivors.
+	{"Host.Recover is refused", nil, when(10, func(w *crossing) bool {
+		return w.embeds() && !w.noKeyspaces && w.lacksQuorum() && len(w.in(down)) > 0
+	}), func(w *crossing, _ *tenant) {
+		before := w.footprint()
+		_, err := w.anyHost().Recover(w.ctx(), flotilla.Lost{Nodes: w.in(down)})
+		if flotilla.CodeOf(err) != flotilla.CodeUnsafe {
+			w.failf("in a cluster with keyspaces, Host.Recover returns %v", err)
+		}
+		w.checkUnchanged(before, err)
+	}},
+}
+
+// createOwnGroup creates a group without a name.
+func (w *crossing) createOwnGroup(kind string) {
+	id, err := w.operator().CreateGroup(w.ctx(), kind, nil)
+	w.must(err)
+	w.addOwnGroup(id, kind, "").replicas = []int{0}
+}
+
+// addOwnGroup takes a new group into the model, and writes to it.
+func (w *crossing) addOwnGroup(id flotilla.GroupID, kind, name string) *ownGroup {
+	w.note("%d", id)
+	if w.usedIDs[id] {
+		w.failf("the id %d is given again", id)
+	}
+	for _, earlier := range w.everGroups {
+		if name != "" && earlier.name == name {
+			w.seenOfEmbedder[nameUsedAgain]++
+			break
+		}
+	}
+	w.seenOfEmbedder[createdAfterRestore] += weightIf(w.hasRestoredIDs, 1)
+
+	g := &ownGroup{
+		id:           id,
+		kind:         kind,
+		name:         name,
+		proposed:     map[string]bool{},
+		follows:      map[string]string{},
+		acknowledged: map[string]flotilla.Index{},
+	}
+	w.ownGroups[id], w.everGroups[id], w.usedIDs[id] = g, g, true
+	w.subscribe(g)
+	w.eventually(time.Second, func() error { return w.checkOwnGroup(g) })
+	return g
 }
 
 // The seeds of the gate seldom draw a kill during an erasure.
 func TestMachineIsErasedAfterAKill(t *testing.T) {
 	embedder := beginning{3, 1, ""}
-	tell(t, []story{{"deletion", embedder, steps("create a group on disk", "kill a node that erases a group")}})
+	tell(t, []story{{"deletion", embedder, steps(createOnDisk, "kill a node that erases a group")}})
 }
 
 func hasReplica(host *flotilla.Host, id flotilla.GroupID) bool {
@@ -96,7 +187,7 @@ func hasReplica(host *flotilla.Host, id flotilla.GroupID) bool {
 // killDuringErasure deletes a group, and kills a node that has stored the deletion and is closing
 // the machine. A drawn kill never hits that moment, because a Close takes no simulated time.
 func (w *crossing) killDuringErasure(*tenant) {
-	id := w.drawDiskGroup()
+	id := w.drawGroup(w.workingDiskGroups())
 	node := w.drawNode(filtered(w.in(up), func(n flotilla.NodeID) bool {
 		return hasReplica(w.cluster.Node(n).Host, id)
 	}))
@@ -105,7 +196,7 @@ func (w *crossing) killDuringErasure(*tenant) {
 	defer os.Remove(stall) // if the step fails, the node must still be able to stop
 
 	w.must(w.operator().DeleteGroup(w.ctx(), id))
-	delete(w.diskGroups, id)
+	delete(w.ownGroups, id)
 	w.eventually(time.Second, func() error {
 		if hasReplica(host, id) {
 			return fmt.Errorf("node %d does not begin to remove group %d", node, id)
@@ -121,7 +212,7 @@ func (w *crossing) killDuringErasure(*tenant) {
 
 // loseDiskFile restarts a node without the file of one machine, and waits until it has all again.
 func (w *crossing) loseDiskFile(*tenant) {
-	id := w.drawDiskGroup()
+	id := w.drawGroup(w.workingDiskGroups())
 	_, r := w.furthest(id)
 	if len(r.Members.Voters) < 3 {
 		w.note("(too few copies)")
@@ -142,51 +233,116 @@ func (w *crossing) loseDiskFile(*tenant) {
 		if err != nil || !hasReplica(host, id) {
 			return fmt.Errorf("node %d does not get group %d back: %w", node, id, err)
 		}
-		return w.diskGroups[id].compare(strings.Fields(string(answer)), math.MaxUint64)
+		return w.ownGroups[id].compare(strings.Fields(string(answer)), math.MaxUint64)
 	})
 }
 
-// checkEmbedder writes to each of the embedder's groups, and judges their states and files.
+// checkEmbedder writes to each of the embedder's groups, and judges their states, their readers and
+// their files.
 func (w *crossing) checkEmbedder() {
-	for _, id := range w.workingDiskGroups() {
-		w.eventually(time.Second, func() error { return w.checkDiskGroup(id) })
+	if !w.embeds() {
+		return
 	}
-	if w.embeds() && w.administrable() {
-		for _, node := range w.in(up) {
-			w.eventually(time.Second, func() error { return w.checkDiskFiles(node) })
+	w.checkIDs()
+	for _, g := range w.workingOwnGroups() {
+		w.eventually(time.Second, func() error { return w.checkOwnGroup(g) })
+	}
+	w.checkSubscribers()
+	w.forgetMovedReplicas()
+	for _, node := range w.in(up) {
+		for id, commands := range w.machines.appliedAt(w.dirs[node]) {
+			w.checkOrder(w.everGroups[id], commands, fmt.Sprint("node ", node))
 		}
 	}
-	for id, g := range w.diskGroups {
-		g.stored = filtered(w.in(up), func(node flotilla.NodeID) bool {
-			return errOf(os.Stat(diskFile(w.cluster.Node(node).Dir, id))) == nil
-		})
+	if !w.administrable() {
+		return
+	}
+
+	w.eventually(time.Second, w.checkNames)
+	if w.whole() && len(w.takingReplicas()) == len(w.in(up)) {
+		for _, g := range w.workingOwnGroups() {
+			w.eventually(time.Second, func() error { return w.checkReplicas(g) })
+		}
+	}
+	for _, node := range w.in(up) {
+		w.eventually(time.Second, func() error { return w.checkDiskFiles(node) })
+		w.eventually(time.Second, func() error { return w.checkDirectories(node) })
 	}
 }
 
-// checkDiskGroup proposes a command at any node, and reads the state at any. It returns an error
+// checkOwnGroup proposes a command at any node, and reads the state at any. It returns an error
 // that may pass.
-func (w *crossing) checkDiskGroup(id flotilla.GroupID) error {
-	if !w.takesClients(id) {
+func (w *crossing) checkOwnGroup(g *ownGroup) error {
+	if !w.takesClients(g.id) {
 		return nil
 	}
-	g := w.diskGroups[id]
+	finish := w.beginProposal(g)
+	if err := finish(); err != nil {
+		return err
+	}
+	return w.readHistory(g)
+}
+
+// beginProposal proposes a new command at any node. finish waits for its outcome.
+func (w *crossing) beginProposal(g *ownGroup) (finish func() error) {
 	w.writes++
 	command := fmt.Sprint("c", w.writes)
-	g.sent = append(g.sent, command)
-	result, err := w.cluster.Node(w.nodeThatKnows(id)).Host.Group(id).Propose(w.within(putTimeout), []byte(command))
-	if err != nil {
-		return fmt.Errorf("group %d takes no command: %w", id, err)
-	}
-	g.acknowledged[command] = result.Index
+	g.sent, g.proposed[command] = append(g.sent, command), true
+	group, ctx := w.cluster.Node(w.nodeThatKnows(g.id)).Host.Group(g.id), w.within(putTimeout)
 
-	commands, err := w.readDiskGroup(id)
+	var result flotilla.Result
+	var err error
+	ended := inBackground(func() { result, err = group.Propose(ctx, []byte(command)) })
+	return func() error {
+		<-ended
+		if err != nil {
+			return fmt.Errorf("%v takes no command: %w", g, err)
+		}
+		g.acknowledged[command] = result.Index
+		return nil
+	}
+}
+
+// writeOwnGroups tries a command in each group that has a quorum.
+func (w *crossing) writeOwnGroups() {
+	for _, g := range w.workingOwnGroups() {
+		finish := w.beginProposal(g)
+		_ = finish() // the model notes whether it was acknowledged
+	}
+}
+
+// readHistory reads a group's state, which must have all that was acknowledged or read before.
+func (w *crossing) readHistory(g *ownGroup) error {
+	commands, err := w.readOwnGroup(g.id)
 	if err != nil {
 		return err
 	}
+	w.checkOrder(g, commands, "the group")
 	if err := g.compare(commands, math.MaxUint64); err != nil {
-		w.failf("group %d %v", id, err)
+		w.failf("%v %v", g, err)
 	}
+	if !hasPrefix(commands, g.history) {
+		w.failf("%v had %v, and now has %v", g, g.history, commands)
+	}
+	g.history = commands
 	return nil
+}
+
+// checkOrder judges a state of g that a replica or a reader has. A command has one place in one
+// log, so it follows the same command in every state, whatever was lost in between. That fails for
+// a command that is doubled, skipped or moved, and for a state that mixes two histories.
+func (w *crossing) checkOrder(g *ownGroup, commands []string, who string) {
+	last := ""
+	for _, c := range commands {
+		if !g.proposed[c] {
+			w.failf("%s has %q, which was never proposed to %v: %v", who, c, g, commands)
+		}
+		if known, isSeen := g.follows[c]; isSeen && known != last {
+			w.failf("in %v, %s has followed %q, but %s has %v", g, c, known, who, commands)
+		}
+		g.follows[c] = last
+		last = c
+	}
 }
 
 // nodeThatKnows draws a node that is up and can find the group. Without group 0, one that was down
@@ -199,7 +355,7 @@ func (w *crossing) nodeThatKnows(id flotilla.GroupID) flotilla.NodeID {
 	return at.Host.NodeID()
 }
 
-func (w *crossing) readDiskGroup(id flotilla.GroupID) ([]string, error) {
+func (w *crossing) readOwnGroup(id flotilla.GroupID) ([]string, error) {
 	answer, err := w.cluster.Node(w.nodeThatKnows(id)).Host.Group(id).Query(w.within(crossingElection), nil)
 	if err != nil {
 		return nil, fmt.Errorf("group %d answers no query: %w", id, err)
@@ -209,7 +365,7 @@ func (w *crossing) readDiskGroup(id flotilla.GroupID) ([]string, error) {
 
 // compare returns an error unless commands has only what was sent, each once, and in order all that
 // was acknowledged up to the index floor.
-func (g *diskGroup) compare(commands []string, floor flotilla.Index) error {
+func (g *ownGroup) compare(commands []string, floor flotilla.Index) error {
 	for i, c := range commands {
 		if !slices.Contains(g.sent, c) || slices.Contains(commands[:i], c) {
 			return fmt.Errorf("has %s twice, or although it was never sent there: %v", c, commands)
@@ -237,7 +393,7 @@ func (w *crossing) checkDiskFiles(node flotilla.NodeID) error {
 		}
 		m, err := openDiskMachine(diskFile(n.Dir, id))
 		w.must(err)
-		if g := w.diskGroups[id]; g == nil {
+		if g := w.ownGroups[id]; g == nil {
 			return fmt.Errorf("node %d keeps the file of the deleted group %d", node, id)
 		} else if err := g.compare(m.Commands, m.Index); err != nil && w.hasQuorum(id) {
 			return fmt.Errorf("node %d: the file of group %d at index %d %w", node, id, m.Index, err)
@@ -258,95 +414,20 @@ func diskFilesOf(dir string) (ids []flotilla.GroupID, _ error) {
 	return ids, err
 }
 
-func (w *crossing) isOnDisk(id flotilla.GroupID) bool {
-	entry, _ := w.view().FindGroup(id)
-	return entry.Kind == diskKind
-}
-
-// giveUpStranded deletes the embedder's groups that have lost their quorum. A recovery in place
-// cannot bring those back, and must have left what the survivors have of them for package salvage.
-func (w *crossing) giveUpStranded(ids []flotilla.GroupID) {
-	for _, id := range ids {
-		if g := w.diskGroups[id]; g != nil {
-			for _, node := range filtered(g.stored, func(n flotilla.NodeID) bool { return w.nodes[n] == up }) {
-				entry, _ := w.view().FindGroup(id)
-				_, err := os.Stat(diskFile(w.cluster.Node(node).Dir, id))
-				if err != nil && entry.Members.IsVoter(node) {
-					w.failf("the recovery has left node %d without its file of group %d: %v", node, id, err)
-				}
-			}
-		}
-		w.note("(group %d is deleted)", id)
-		w.eventually(time.Second, func() error { return w.operator().ForceDeleteGroup(w.ctx(), id) })
-		delete(w.diskGroups, id)
+// checkDirectories returns an error if a node has a machine of directoryKind, or anything among the
+// machines' directories, without a replica.
+func (w *crossing) checkDirectories(node flotilla.NodeID) error {
+	n := w.cluster.Node(node)
+	isLeftOver := func(id flotilla.GroupID) bool { return !hasReplica(n.Host, id) || w.ownGroups[id] == nil }
+	entries, err := os.ReadDir(filepath.Join(n.Dir, machinestate.DirectoriesFolder))
+	if !errors.Is(err, fs.ErrNotExist) {
+		w.must(err)
 	}
-	if len(ids) > 0 {
-		w.awaitCatalog()
-	}
-}
-
-// accountEmbedder checks that each of the embedder's groups has come back from a recovery with all
-// that a survivor had applied. It then takes the losses into the model.
-func (w *crossing) accountEmbedder(left remains) {
-	before := w.diskGroups
-	w.diskGroups = map[flotilla.GroupID]*diskGroup{}
-	for entry := range w.view().Live() {
-		if entry.Kind != diskKind {
-			continue
-		}
-		var commands []string
-		w.eventually(time.Second, func() (err error) {
-			commands, err = w.readDiskGroup(entry.ID)
-			return err
-		})
-		// A catalog that has gone back can have a group that was deleted since.
-		if g := before[entry.ID]; g != nil {
-			if err := g.compare(commands, flotilla.Index(left.applied[entry.ID])); err != nil {
-				w.failf("the survivors had group %d up to index %d, but after the recovery it %v",
-					entry.ID, left.applied[entry.ID], err)
-			}
-		}
-
-		// The indexes may have changed, so the next command tells up to where the log has these.
-		g := &diskGroup{sent: commands, acknowledged: map[string]flotilla.Index{}}
-		for _, c := range commands {
-			g.acknowledged[c] = math.MaxUint64
-		}
-		w.diskGroups[entry.ID] = g
-	}
-
-	for id := range before {
-		if w.diskGroups[id] == nil && left.applied[id] > 0 {
-			w.failf("the survivors had group %d up to index %d, and the recovery has dropped it", id, left.applied[id])
+	for _, e := range entries {
+		id, err := strconv.ParseUint(strings.TrimSuffix(e.Name(), ".unused"), 10, 64)
+		if err != nil || isLeftOver(flotilla.GroupID(id)) {
+			return fmt.Errorf("node %d keeps %s among the machines' directories, without a replica", node, e.Name())
 		}
 	}
-}
-
-// salvaged does for data directories what only the embedder's program can do: it saves them with
-// the machines' files in an archive. It returns what to give to a restore of the cluster.
-func (w *crossing) salvaged(dirs []string) []string {
-	if !w.embeds() {
-		return dirs
-	}
-	scratch := w.t.TempDir()
-	builtIn := &clusterrestore.Machines{Parent: scratch}
-	defer builtIn.Discard()
-	cfg := salvage.Config{Dirs: dirs, Archive: filepath.Join(scratch, "salvaged"), AcceptLoss: true, AcceptEmpty: true}
-	cfg.NewMachine = func(id flotilla.GroupID, kind string) (flotilla.StateMachine, error) {
-		if kind != diskKind {
-			return builtIn.Next(id, kind)
-		}
-		return &diskMachine{path: diskFile(filepath.Join(scratch, "rebuilt"), id)}, nil
-	}
-	cfg.Kept = func(dir string, cluster wire.ClusterID) ([]salvage.Kept, error) {
-		kept, err := clusterrestore.KeyspaceFiles(dir, cluster)
-		for _, id := range mustValue(diskFilesOf(dir)) {
-			m := mustValue(openDiskMachine(diskFile(dir, id)))
-			write := func(w io.Writer) error { return errOf(frozenText(strings.Join(m.Commands, " ")).WriteTo(w)) }
-			kept = append(kept, salvage.Kept{Path: m.path, Group: id, Index: m.Index, Write: write})
-		}
-		return kept, err
-	}
-	w.must(errOf(salvage.Save(w.ctx(), cfg)))
-	return []string{cfg.Archive}
+	return w.machines.check(func(r replicaAt) bool { return r.dir == n.Dir && isLeftOver(r.group) })
 }

@@ -213,9 +213,13 @@ type crossingRun struct {
 	// rightsOnly selects two nodes without a backup, each keyspace at only one of them, and checks
 	// of all clients on all ways.
 	rightsOnly bool
-	// drawsOnly, unless it is nil, names the steps that are drawn.
-	drawsOnly []string
-	history   []string
+	// noKeyspaces selects the nodes of a program that embeds flotilla, which have no backup either.
+	noKeyspaces bool
+	// drawsOnly, unless it is nil, names the steps that are drawn. extraSteps are drawn besides
+	// those of TestCrossings.
+	drawsOnly  []string
+	extraSteps []crossingStep
+	history    []string
 	// program is the highest upgrade level that a node knows if it starts now.
 	program level.Level
 	// probes has that of each node which has started, among others that no node has got.
@@ -223,6 +227,9 @@ type crossingRun struct {
 	orders orderLog
 	// tally counts the advice of all seeds.
 	tally adviceTally
+	// machines has the embedder's machines at all sites, and seenOfEmbedder counts for all seeds.
+	machines       *machineBook
+	seenOfEmbedder embedderTally
 	// writes counts the keys that were made up.
 	writes int
 	// clockError is how far the wall clocks of all nodes are ahead, in nanoseconds.
@@ -256,6 +263,8 @@ type crossing struct {
 	nodes    map[flotilla.NodeID]nodeState
 	ways     map[flotilla.NodeID]*waysToNode
 	heal     func()
+	// dirs has the data directory of each node that has run.
+	dirs map[flotilla.NodeID]string
 	// native is a client of the whole cluster, for the keys of kv.
 	native *client.Client
 	// shutOut are the nodes that the last recovery has named, and witness is its first survivor.
@@ -272,8 +281,7 @@ type crossing struct {
 	contents map[flotilla.GroupID]*content
 	// kv has the keys of kv, each with the index that its group had applied after it.
 	kv map[string]int64
-	// diskGroups has the groups of the embedder's machine.
-	diskGroups map[flotilla.GroupID]*diskGroup
+	embedding
 
 	cas     [2]*etcdtest.Authority
 	homes   [2]string
@@ -309,6 +317,9 @@ func (p programContext) Context() context.Context {
 		WallClock:          func() time.Time { return time.Now().Add(time.Duration(p.w.clockError.Load())) },
 	}
 	p.w.probes = append(p.w.probes, node)
+	if len(p.w.wiped) > 0 {
+		return probe.With(p.w.within(joinPatience), node)
+	}
 	return probe.With(p.TB.Context(), node)
 }
 
@@ -316,16 +327,24 @@ func (p programContext) Context() context.Context {
 func newRun(t *testing.T, seed uint64) *crossingRun {
 	// a bubble begins in 2000, and the clock gives revisions from 2025 on
 	time.Sleep(27 * 365 * 24 * time.Hour)
+	machines := newMachineBook()
+	t.Cleanup(func() { // after the nodes have ended
+		if err := machines.check(func(replicaAt) bool { return true }); err != nil {
+			t.Error(err)
+		}
+	})
 	return &crossingRun{
-		t:           t,
-		seed:        seed,
-		random:      rand.New(rand.NewPCG(seed, 0)),
-		credentials: t.TempDir(),
-		tally:       newAdviceTally(),
-		ownership:   newOwnership(),
-		ledger:      newLedger(),
-		atSeals:     sealTally{},
-		scratch:     t.TempDir(),
+		machines:       machines,
+		seenOfEmbedder: embedderTally{},
+		t:              t,
+		seed:           seed,
+		random:         rand.New(rand.NewPCG(seed, 0)),
+		credentials:    t.TempDir(),
+		tally:          newAdviceTally(),
+		ownership:      newOwnership(),
+		ledger:         newLedger(),
+		atSeals:        sealTally{},
+		scratch:        t.TempDir(),
 	}
 }
 
@@ -401,7 +420,8 @@ func (r *crossingRun) newSite(name string) *crossing {
 		ways:        map[flotilla.NodeID]*waysToNode{},
 		contents:    map[flotilla.GroupID]*content{},
 		kv:          map[string]int64{},
-		diskGroups:  map[flotilla.GroupID]*diskGroup{},
+		embedding:   newEmbedding(),
+		dirs:        map[flotilla.NodeID]string{},
 		asked:       map[propertyOf]bool{},
 		occupancy:   newOccupancy(),
 	}
@@ -414,15 +434,16 @@ func (r *crossingRun) newSite(name string) *crossing {
 // change a node's configuration.
 func (w *crossing) options(nodes int, edit func(*flotilla.Config)) etcdtest.Options {
 	o := etcdtest.Options{
-		Nodes:      nodes,
-		TLS:        true,
-		Server:     func(c *etcd.Config) { c.Passwords = true },
-		DialSource: w.wan.dial,
-		Replaces:   w.cluster,
+		Nodes:       nodes,
+		TLS:         true,
+		Server:      func(c *etcd.Config) { c.Passwords = true },
+		DialSource:  w.wan.dial,
+		Replaces:    w.cluster,
+		NoKeyspaces: w.noKeyspaces,
 	}
 	o.Host = func(c *flotilla.Config) {
 		c.Heartbeat, c.ElectionTimeout = crossingHeartbeat, crossingElection
-		addDiskKind(c)
+		w.machines.addKinds(c)
 		if w.rightsOnly {
 			c.Replication = 1
 		}
@@ -431,6 +452,9 @@ func (w *crossing) options(nodes int, edit func(*flotilla.Config)) etcdtest.Opti
 		}
 		if edit != nil {
 			edit(c)
+		}
+		if w.noKeyspaces {
+			w.configureProgram(c)
 		}
 		w.addDirectory(c.Dir)
 	}
@@ -467,8 +491,11 @@ type waysToNode struct {
 }
 
 func (w *crossing) started(id flotilla.NodeID) {
-	etcdcaller.AddHostNames(w.t, w.cluster, id, "balancer.test", "default.test", "prod.test", "staging.test")
-	w.cluster.Node(id).Server.SkipDecoyHashes()
+	if !w.noKeyspaces {
+		etcdcaller.AddHostNames(w.t, w.cluster, id, "balancer.test", "default.test", "prod.test", "staging.test")
+		w.cluster.Node(id).Server.SkipDecoyHashes()
+	}
+	w.dirs[id] = w.cluster.Node(id).Dir
 	w.nodes[id], w.ways[id] = up, &waysToNode{
 		owners: map[string]*grpc.ClientConn{},
 		plain:  map[clientCredential]*etcd.Server{},

@@ -270,7 +270,9 @@ func (w *crossing) awaitElections() { time.Sleep(2 * crossingElection) }
 
 func (w *crossing) kill(id flotilla.NodeID) {
 	w.closeWays(id)
+	dir := w.cluster.Node(id).Dir
 	w.cluster.Kill(id)
+	w.must(w.machines.check(func(r replicaAt) bool { return r.dir == dir }))
 	w.nodes[id] = down
 	w.interrupt(func(*modelClient) bool { return true })
 }
@@ -304,6 +306,10 @@ func (w *crossing) lose(ids []flotilla.NodeID) {
 	w.note("%v", ids)
 	for _, k := range filtered(w.tenants, w.serves) {
 		_ = w.put(w.anyNode(), k) // the model notes whether it was acknowledged
+	}
+	if len(w.ownGroups) > 0 {
+		w.writeOwnGroups()
+		w.pauseSubscribers()
 	}
 	for _, id := range ids {
 		w.kill(id)

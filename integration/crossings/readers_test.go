@@ -250,14 +250,15 @@ func readClusterRestore(ctx context.Context, q *query, got *reading) error {
 	machines := &clusterrestore.Machines{Parent: q.dir}
 	defer machines.Discard()
 	newMachine := func(id flotilla.GroupID, kind string) (flotilla.StateMachine, error) {
-		if kind == diskKind {
-			return &diskMachine{path: diskFile(filepath.Join(q.dir, "rebuilt"), id)}, nil
+		if m := scratchMachine(q.dir, id, kind); m != nil {
+			return m, nil
 		}
 		return machines.Next(id, kind)
 	}
 	restored, err := salvage.Open(ctx, salvage.Config{
 		Dirs:       []string{dir},
 		NewMachine: newMachine,
+		DiskKinds:  newMachineBook().diskKinds(""),
 		Kept:       clusterrestore.KeyspaceFiles,
 	})
 	if err != nil {

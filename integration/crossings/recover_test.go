@@ -32,6 +32,8 @@ import (
 	"flotilla/server/backup"
 )
 
+const restoreSalvaged = "cluster restore --from directories"
+
 var recoverySteps = []crossingStep{
 	{"cluster recover", rows(
 		ops.PlanRecovery.Op,
@@ -57,7 +59,7 @@ var recoverySteps = []crossingStep{
 		return w.backupRuns() &&
 			slices.ContainsFunc(w.catalogs, func(c seenCatalog) bool { return c.savedIn == w.life })
 	}), func(w *crossing, _ *tenant) { w.restoreCluster(false) }},
-	{"cluster restore --from directories", nil, when(2, always), func(w *crossing, _ *tenant) { w.restoreCluster(true) }},
+	{restoreSalvaged, nil, when(2, always), func(w *crossing, _ *tenant) { w.restoreCluster(true) }},
 	{"the gone nodes start", nil, onCluster(8, func(w *crossing) bool {
 		return len(w.shutOut) > 0 && !w.partitioned() && w.nodes[w.witness] == up
 	}), (*crossing).startGoneNodes},
@@ -75,6 +77,12 @@ type remains struct {
 	fenced map[flotilla.GroupID]bool
 	// readsBucket says that the recovery knows of the backup, and can read it.
 	readsBucket bool
+	// commands has the most that a survivor has applied of each of the embedder's groups, and
+	// keptQuorum those of them that must lose nothing. isArchive says that commands has instead what
+	// they had when an archive was saved.
+	commands   map[flotilla.GroupID][]string
+	keptQuorum map[flotilla.GroupID]bool
+	isArchive  bool
 }
 
 func (w *crossing) survivors() remains {
@@ -101,6 +109,7 @@ func (w *crossing) survivors() remains {
 			}
 		}
 	}
+	w.addOwnSurvivors(&r)
 	return r
 }
 
@@ -179,14 +188,14 @@ func (w *crossing) recoverWithout(known []flotilla.NodeID) []ops.GroupRecovery {
 	}
 	w.listen(&said, result, kv)
 	w.logRivalOrders(planned, result.Groups)
-	var stranded []flotilla.GroupID
+	ownProblems := groupProblems{}
 	for _, g := range result.Groups {
 		w.logRestore(g)
 		// A node that has missed a deletion still knows of the uploads, and cannot tell their purge
 		// from a loss.
 		isInBackup := g.From == ops.FromBackup && !slices.Contains(w.purged, g.Backup.Group)
-		if !g.Done && w.isOnDisk(g.Group) {
-			stranded = append(stranded, g.Group)
+		if !g.Done && w.isOwnGroup(g.Group) {
+			ownProblems[g.Group] = g.Problem
 		} else if !g.Done && (len(g.Survivors) > 0 || g.Group == kv || isInBackup) {
 			w.failf("%s is not back, although the recovery has all that it needs: %s", g.Name(), g.Problem)
 		}
@@ -196,7 +205,7 @@ func (w *crossing) recoverWithout(known []flotilla.NodeID) []ops.GroupRecovery {
 	for _, id := range gone {
 		w.nodes[id] = removed
 	}
-	w.giveUpStranded(stranded)
+	w.giveUpOwnGroups(ownProblems, left)
 	w.account(left, kv, said)
 	return result.Groups
 }
@@ -416,7 +425,7 @@ func (w *crossing) account(left remains, kv flotilla.GroupID, said announcement)
 	if said.kv {
 		w.accountKV(left.applied[kv])
 	}
-	w.accountEmbedder(left)
+	w.accountEmbedder(left, said.all)
 	if changed {
 		w.adoptRevocations(left.readsBucket && last.savedIn == w.life)
 	}

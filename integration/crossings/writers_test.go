@@ -99,12 +99,12 @@ func (w *crossing) recoverAt(c *client.Client, gone []flotilla.NodeID) (disaster
 	return disaster.Recover(w.within(10*time.Minute), c, request)
 }
 
-// isStranded reports whether a recovery rightly leaves a group to the operator. It does so for an
-// embedder's. It also does if neither a replica nor the backup has a group that no client uses: one
+// isStranded reports whether a recovery rightly leaves a group to the operator. It does so if
+// neither a replica nor the backup has a group that is the embedder's, or that no client uses: one
 // of kv without keys routed to it, or a keyspace that a restore has set aside.
 func (w *crossing) isStranded(g ops.GroupRecovery) bool {
 	isUnused := slices.Contains(w.spareGroups(), g.Group) || looksSetAside(g.Keyspace, g.Group)
-	return w.isOnDisk(g.Group) || isUnused && len(g.Survivors) == 0 && g.From != ops.FromBackup
+	return (isUnused || w.isOwnGroup(g.Group)) && len(g.Survivors) == 0 && g.From != ops.FromBackup
 }
 
 // endWithGivenUpNodes recovers the cluster at one node. The others reach neither that node nor the
@@ -182,7 +182,7 @@ func (w *crossing) endWithClone(dice *rand.Rand) {
 		_ = c.Conn.Close()
 		c.NodeID, c.Dir, c.Listen = id, filepath.Join(disks, fmt.Sprint(id)), w.member(id).Addr
 		c.Conn, c.InitialCluster, c.Groups = network.Listen(w.t, c.Listen), nil, 0
-		addDiskKind(c)
+		w.machines.addKinds(c)
 		hosts := []string{"127.0.0.1", etcdtest.Domain, "*." + etcdtest.Domain}
 		c.TLS = pki.NewSource(mustValue(mustValue(w.cluster.CA.IssueNode("test", id, hosts, time.Hour)).Credentials()))
 	})

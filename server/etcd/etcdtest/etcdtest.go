@@ -38,6 +38,7 @@ import (
 	"flotilla/internal/util/syncutil"
 	"flotilla/kv"
 	"flotilla/quictransport/pki"
+	"flotilla/server"
 	"flotilla/server/etcd"
 	"flotilla/server/keyspaces"
 	"flotilla/server/link"
@@ -88,6 +89,9 @@ type Options struct {
 	Replaces *Cluster
 	// RoundTrip, if set, is the round trip between the nodes of a simulated cluster.
 	RoundTrip time.Duration
+	// NoKeyspaces starts each node with server.Open alone, as a program does that embeds flotilla.
+	// A Node then has only Host and Dir. It is for flotilla's own tests.
+	NoKeyspaces bool
 }
 
 // Node is one running node.
@@ -106,7 +110,7 @@ type Node struct {
 	// with Start and Options.Complete, and changes with Restart.
 	HTTPAddr string
 
-	running *node.Node
+	kill func() error
 }
 
 // Cluster is a running cluster. Its methods must be called from the test's goroutine, and fail the
@@ -145,7 +149,9 @@ func startOn(t testing.TB, on network, o Options) *Cluster {
 	ca, err := pki.CreateCA("test")
 	must(t, err)
 	c := bootstrap(t, on, ca, o)
-	c.Create(etcd.DefaultKeyspace)
+	if !o.NoKeyspaces {
+		c.Create(etcd.DefaultKeyspace)
+	}
 	return c
 }
 
@@ -261,6 +267,9 @@ func (c *Cluster) start(id flotilla.NodeID, socket net.PacketConn) error {
 		p.ClientSocket = func() net.PacketConn { return c.network.ListenUDP(c.t, "") }
 	}
 
+	if c.options.NoKeyspaces {
+		return c.startService(probe.With(ctx, p), id, cfg)
+	}
 	n, err := node.Start(probe.With(ctx, p), *cfg)
 	if err != nil {
 		return err
@@ -268,8 +277,28 @@ func (c *Cluster) start(id flotilla.NodeID, socket net.PacketConn) error {
 
 	c.nodes[id] = &Node{
 		Host: n.Host, Keyspaces: n.Keyspaces, Server: n.Etcd(), Links: n.Links(),
-		Addr: c.addrs[id], Dir: cfg.Host.Dir, HTTPAddr: n.HTTPAddr, running: n,
+		Addr: c.addrs[id], Dir: cfg.Host.Dir, HTTPAddr: n.HTTPAddr, kill: n.Kill,
 	}
+	return nil
+}
+
+// startService is the end of start for Options.NoKeyspaces.
+func (c *Cluster) startService(ctx context.Context, id flotilla.NodeID, cfg *node.Config) error {
+	err := cfg.EtcdListener.Close()
+	if cfg.HTTPListener != nil {
+		err = errors.Join(err, cfg.HTTPListener.Close())
+	}
+	if err != nil {
+		return err
+	}
+	if cfg.Host.NewMachine == nil {
+		cfg.Host.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return kv.New() }
+	}
+	service, err := server.Open(ctx, cfg.Host, cfg.Server)
+	if err != nil {
+		return err
+	}
+	c.nodes[id] = &Node{Host: service.Host, Dir: cfg.Host.Dir, kill: service.Kill}
 	return nil
 }
 
@@ -371,7 +400,10 @@ func (c *Cluster) Kill(id flotilla.NodeID) {
 	c.t.Helper()
 	n := c.nodes[id]
 	delete(c.nodes, id)
-	c.check(n.running.Kill())
+	c.check(n.kill())
+	if n.Keyspaces == nil {
+		return
+	}
 	if caught := n.Keyspaces.Guard().Records(); len(caught) > 0 && !c.options.Panics {
 		c.t.Errorf("node %d: %s: %v", id, caught[0].Fault.Work, caught[0].Fault.Unwrap())
 	}

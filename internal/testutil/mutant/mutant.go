@@ -57,6 +57,7 @@ func All() []Mutant {
 		guardFaults,
 		versionFaults,
 		erasingFaults,
+		namedFaults,
 	)
 }
 

@@ -61,7 +61,8 @@ type RestoreConfig struct {
 	Epoch Epoch
 	// BumpTime is a time after the old cluster has stopped. Revisions, log indexes and group ids
 	// go on from numbers that are derived from it, so that none of the old cluster's is used again.
-	// Take a new time for each restore.
+	// Take a new time for each restore. Restore refuses to repeat one in whose cluster the node has
+	// run, if CADir or TLSDir still has the node's note of its membership.
 	//
 	// It is part of the cluster's id, so it must be the same at each node. For a cluster of one
 	// node, the default is the present time. Several nodes need it.

@@ -11,6 +11,7 @@ import (
 	"flotilla/epoch"
 	"flotilla/internal/admin/revisions"
 	"flotilla/internal/host/bootstrap"
+	"flotilla/internal/host/replica/owner"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -100,6 +101,17 @@ func (c *Config) bumpTime(saved time.Time) (time.Time, error) {
 	}
 	// Nodes must agree on all that is derived, and the cluster's id covers only microseconds.
 	return c.BumpTime.Truncate(time.Microsecond), nil
+}
+
+// checkIsNew refuses to make the cluster id again, if this node has run in it. Its numbers have
+// been given out since. Only the note beside the node's credentials can tell that.
+func (c *Config) checkIsNew(id wire.ClusterID) error {
+	note := owner.MembershipIn(cmp.Or(c.CADir, c.TLSDir, filepath.Join(c.Dir, "tls")), c.NodeID)
+	if !note.IsOfCluster(id) {
+		return nil
+	}
+	return &catalog.ConfigError{Text: fmt.Sprintf("node %d has already run in the cluster that this restore makes: "+
+		"if that cluster is lost, restore all nodes with a new BumpTime; otherwise let the node join it", c.NodeID)}
 }
 
 // initialEpoch returns the epoch that the new cluster begins with. It must exceed last, the highest

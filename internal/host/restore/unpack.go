@@ -165,6 +165,9 @@ func (b *builder) build(dir, building string) (Restored, error) {
 	// has left out are marked as deleted.
 	b.plan.Old, _ = b.src.Catalog()
 	b.plan.Archive = b.src.Sum()
+	if err := b.cfg.checkIsNew(b.plan.ClusterID()); err != nil {
+		return Restored{}, err
+	}
 	groups := b.plan.Groups()
 	store, err := logstore.Open(logstore.Options{Dir: filepath.Join(dir, "log"), FreeBytes: b.cfg.Free})
 	if err != nil {

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"flotilla/catalog"
 	"flotilla/internal/sys/fileutil"
@@ -31,6 +32,12 @@ func (m Membership) Store(self catalog.Identity) error {
 		return nil
 	}
 	return fileutil.WriteAtomic(string(m), []byte(noteOf(self)))
+}
+
+// IsOfCluster reports whether the node has been a member of a cluster with that id.
+func (m Membership) IsOfCluster(id wire.ClusterID) bool {
+	text, _ := os.ReadFile(string(m))
+	return strings.Contains(string(text), id.String())
 }
 
 // IsOfAnother reports whether the node has been a member with another data directory than self. A

@@ -155,6 +155,13 @@ func redundancyFindings(v *catalog.View) (list []protocol.Finding) {
 		}
 	}
 	three := phrase.Next("three_voters", "run at least three nodes that are not drained, and set replication to 3")
+	if slices.ContainsFunc(slices.Concat(single, pairs), func(id wire.GroupID) bool {
+		g, _ := v.PeekGroup(id)
+		return g.PlainName != "" && g.Wishes.Replication != 0
+	}) {
+		three = phrase.Next("three_voters_named", "run at least three nodes that are not drained, and set replication to 3; "+
+			"a named group has its own number, which the program sets in GroupSpec.Replicas")
+	}
 	warn(single, phrase.Words("with one voter, the loss of one disk would lose the data"), three)
 	warn(pairs, phrase.Words("with two voters, the loss of one node would cost the quorum"), three)
 	warn(reduced, phrase.Of("%d nodes are left to hold replicas, fewer than the replication", eligible),

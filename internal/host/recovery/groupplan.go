@@ -468,6 +468,10 @@ func (p *groupPlan) choose(v *catalog.View, withoutBackup bool) {
 	case isRouted:
 		// No replica of this group is left. An empty group takes over its shards.
 		p.From = ops.FromEmpty
+	case g.PlainName != "":
+		p.From = ops.FromNothing
+		p.err = refusal("no replica is left of %q: "+lookAside+"; otherwise have the program replace it by an export "+
+			"with Admin.ForceRestoreGroup, or give it up with `flotilla group delete %d --unsafe-force`", g.PlainName, p.Group)
 	default:
 		p.From = ops.FromNothing
 		p.err = &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf(

@@ -2,10 +2,7 @@ package flotilla
 
 import (
 	"context"
-	"fmt"
 	"iter"
-	"strconv"
-	"strings"
 
 	"flotilla/internal/host/feed"
 )
@@ -15,24 +12,14 @@ import (
 // program may store it or give it to a client. Two cursors are equal if they name the same place.
 //
 // The zero Cursor is the very beginning of any group, before its first command.
-type Cursor struct {
-	at feed.Cursor
-	// restore is the group's restore mark. EnsureGroup can create a group again that a restore has
-	// lost, and the new log then has the same indexes and terms.
-	restore uint64
-}
+type Cursor struct{ at feed.Cursor }
 
 // Index returns the index of the entry after which c stands. It compares with Result.Index and
 // Command.Index, but only within one group and only until a recovery.
 func (c Cursor) Index() Index { return c.at.Index }
 
 // String returns the text form of c, which is short and safe in a URL.
-func (c Cursor) String() string {
-	if c.restore == 0 {
-		return c.at.String()
-	}
-	return fmt.Sprintf("%v-%d", c.at, c.restore)
-}
+func (c Cursor) String() string { return c.at.String() }
 
 // MarshalText returns the text form of c. It never fails.
 func (c Cursor) MarshalText() ([]byte, error) { return []byte(c.String()), nil }
@@ -40,18 +27,11 @@ func (c Cursor) MarshalText() ([]byte, error) { return []byte(c.String()), nil }
 // UnmarshalText sets c from its text form. It refuses malformed or empty text, and then leaves c as
 // it was.
 func (c *Cursor) UnmarshalText(text []byte) error {
-	place, mark, _ := strings.Cut(string(text), "-")
-	at, err := feed.ParseCursor(place)
-	parsed := Cursor{at: at}
-	if at != (feed.Cursor{}) {
-		// A mark that is no number fails the comparison with String below.
-		parsed.restore, _ = strconv.ParseUint(mark, 10, 64)
+	at, err := feed.ParseCursor(string(text))
+	if err == nil {
+		c.at = at
 	}
-	if err != nil || parsed.String() != string(text) {
-		return fmt.Errorf("%.80q is not a cursor", text)
-	}
-	*c = parsed
-	return nil
+	return err
 }
 
 // Change is one committed entry of a group's log.
@@ -75,10 +55,7 @@ type Change struct {
 // The codes CodeBadRequest and CodeConflict have the same further meanings as for Changes.
 func (g *Group) QueryAt(ctx context.Context, request []byte) ([]byte, Cursor, error) {
 	answer, at, err := g.impl().QueryAt(ctx, request)
-	if err != nil {
-		return answer, Cursor{}, err
-	}
-	return answer, Cursor{at, g.impl().RestoreMark()}, nil
+	return answer, Cursor{at}, err
 }
 
 // Changes yields the committed commands after a cursor, in order, one Change for each entry that
@@ -87,11 +64,12 @@ func (g *Group) QueryAt(ctx context.Context, request []byte) ([]byte, Cursor, er
 // It does not wake a sleeping group, and a slow consumer delays no write and no other reader.
 //
 // Unless the consumer leaves the loop, the last thing that Changes yields is one of these errors:
-//   - ErrCompacted: no replica has the entries after the cursor, or the cursor is from a history
-//     that a recovery or a restore has lost. Discard what you have derived from the feed, and begin
-//     again with QueryAt. If only a replica that is down may have the entries, Changes first waits
-//     for it for five election timeouts. The zero Cursor gets this error unless a log reaches back
-//     to an empty state, which that of an imported or restored group never does.
+//   - ErrCompacted: no replica has the entries after the cursor, or the cursor is from another
+//     cluster, or from a history that a recovery or a restore has lost. Discard what you have
+//     derived from the feed, and begin again with QueryAt. If only a replica that is down may have
+//     the entries, Changes first waits for it for five election timeouts. The zero Cursor gets this
+//     error unless a log reaches back to an empty state, which that of an imported or restored
+//     group never does.
 //   - CodeUnknownGroup: the group was deleted, or has never existed. Its last commands may not have
 //     been yielded.
 //   - CodeBadRequest: the cursor is of another group, such as an earlier one with the same name.
@@ -106,18 +84,8 @@ func (g *Group) QueryAt(ctx context.Context, request []byte) ([]byte, Cursor, er
 // that there is time to load the state. Other nodes keep nothing for a reader.
 func (g *Group) Changes(ctx context.Context, after Cursor) iter.Seq2[Change, error] {
 	return func(yield func(Change, error) bool) {
-		restore := g.impl().RestoreMark()
-		if after.at.Group == g.ID() && after != (Cursor{}) && after.restore != restore {
-			yield(Change{}, fmt.Errorf("group %d: the cursor %v is from before a restore: %w", g.ID(), after, ErrCompacted))
-			return
-		}
-		for commands, err := range g.impl().Changes(ctx, after.at) {
-			change := Change{Commands: commands}
-			if err == nil {
-				change.Cursor.at = feed.Cursor{Group: g.ID(), Index: commands[0].Index, Term: commands[0].Term}
-				change.Cursor.restore = restore
-			}
-			if !yield(change, err) {
+		for change, err := range g.impl().Changes(ctx, after.at) {
+			if !yield(Change{change.Commands, Cursor{change.Cursor}}, err) {
 				return
 			}
 		}

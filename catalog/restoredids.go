@@ -31,16 +31,10 @@ func (s *View) PickingFrom(next, first wire.GroupID) *View {
 	return v
 }
 
-// RestoreMark tells the groups apart that different clusters, restored from one another, have had
-// under the same id. It is 0 for an id that no restore has skipped or passed on. It is exported for
-// flotilla's own packages.
-func (s *View) RestoreMark(id wire.GroupID) uint64 {
-	for _, f := range slices.Backward(s.Recovery().Forks) {
-		if f.Epoch == 0 && id < f.FirstFree {
-			return uint64(f.FirstFree)
-		}
-	}
-	return 0
+// MayPredateRestore reports whether a cluster from which this one was restored may have had a group
+// of this id. It is exported for flotilla's own packages.
+func (s *View) MayPredateRestore(id wire.GroupID) bool {
+	return slices.ContainsFunc(s.Recovery().Forks, func(f Fork) bool { return f.Epoch == 0 && id < f.FirstFree })
 }
 
 // openRanges yields the forks whose skipped ids a program may name, with their positions.

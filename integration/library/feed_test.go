@@ -8,7 +8,10 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"os"
+	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -212,6 +215,9 @@ func (s *subscriber) inBackground(n uint64) <-chan error {
 	return ended
 }
 
+// clusterOf returns the last field in the text of a cursor, which names its cluster.
+func clusterOf(cursor flotilla.Cursor) string { return strings.Split(cursor.String(), ".")[3] }
+
 func parseCursor(t *testing.T, format string, args ...any) (cursor flotilla.Cursor) {
 	t.Helper()
 	check(t, cursor.UnmarshalText(fmt.Appendf(nil, format, args...)))
@@ -321,10 +327,10 @@ func TestReaderHoldsOnlyTheLocalLogUntilItEnds(t *testing.T) {
 			t.Errorf("while the only replica with the entries stays away: %v, want ErrCompacted", err)
 		}
 		c.Heal()
-		time.Sleep(6 * time.Minute) // until that reader's hold on the log has ended
 
 		check(t, local.readThrough(c.written))
 		local.stop()
+		time.Sleep(6 * time.Minute) // until the hold for the late reader has ended
 		end := local.cursor
 		c.flood()
 		for _, id := range c.Running() {
@@ -342,9 +348,9 @@ func TestCursorFromALostHistoryIsCompacted(t *testing.T) {
 		_, end := countAt(t, c.at(1))
 		term := c.at(c.Leader(1)).Term()
 		for _, lost := range []flotilla.Cursor{
-			parseCursor(t, "1.%d.%d", end.Index()+1, term),
-			parseCursor(t, "1.%d.%d", end.Index(), term+1),
-			parseCursor(t, "1.%d.%d", end.Index()-2, term+1),
+			parseCursor(t, "1.%d.%d.%s", end.Index()+1, term, clusterOf(end)),
+			parseCursor(t, "1.%d.%d.%s", end.Index(), term+1, clusterOf(end)),
+			parseCursor(t, "1.%d.%d.%s", end.Index()-2, term+1, clusterOf(end)),
 		} {
 			for _, id := range c.Running() {
 				began := time.Now()
@@ -368,6 +374,22 @@ func TestCursorFromALostHistoryIsCompacted(t *testing.T) {
 	})
 }
 
+// All nodes lose their disks and their notes of membership, so the new cluster has the same id.
+func TestCursorDoesNotFitAClusterThatIsFoundedAnew(t *testing.T) {
+	withFeed(t, 1, feedConfig(1), func(t *testing.T, c *feedCluster) {
+		c.write(2, 0)
+		_, old := countAt(t, c.at(1))
+		c.Wipe(1)
+		check(t, os.Remove(filepath.Join(c.Dir(1), "..", "ca", "member-1")))
+		c.Restart(1)
+		c.written = 0
+		c.write(5, 0)
+		if err := subscribe(t, c.at(1), 2, old).readThrough(5); !errors.Is(err, flotilla.ErrCompacted) {
+			t.Errorf("the old cluster's cursor gives %v, want ErrCompacted", err)
+		}
+	})
+}
+
 func TestFeedOfAnIdleImportedGroup(t *testing.T) {
 	withFeed(t, 2, feedConfig(1), func(t *testing.T, c *feedCluster) {
 		c.write(3, 0)
@@ -382,7 +404,7 @@ func TestFeedOfAnIdleImportedGroup(t *testing.T) {
 		for _, node := range c.Running() {
 			g := c.Node(node).Group(id)
 			subscribers = append(subscribers, subscribeNow(t, g))
-			otherBase := parseCursor(t, "%d.%d.%d", id, header.Index, header.Term+7)
+			otherBase := parseCursor(t, "%d.%d.%d.%s", id, header.Index, header.Term+7, clusterOf(foreign))
 			for _, cursor := range []flotilla.Cursor{{}, otherBase} {
 				if err := subscribe(t, g, 0, cursor).readThrough(1); !errors.Is(err, flotilla.ErrCompacted) {
 					t.Errorf("cursor %v: %v, want ErrCompacted", cursor, err)
@@ -448,17 +470,17 @@ func TestFeedSaysWhyItEnds(t *testing.T) {
 }
 
 func TestCursorRefusesMalformedText(t *testing.T) {
-	for _, text := range []string{"0.0.0", "1.2.3", "7.9223372036854775807.1"} {
+	for _, text := range []string{"0.0.0.0", "1.2.3.4", "7.9223372036854775807.1.1"} {
 		if got := parseCursor(t, "%s", text).String(); got != text {
 			t.Errorf("%q comes back as %q", text, got)
 		}
 	}
 	for _, text := range []string{
-		"", "1", "1.2", "1.2.", "1.2.3.4", "1.2.3 ", "+1.2.3", "1.02.3", "1.-2.3", "a.b.c", "..",
-		"1.0.0", "0.2.3", "1.2.0", "1.0.3", "1.9223372036854775808.3", "1.99999999999999999999.3",
+		"", "1", "1.2.3", "1.2.3.", "1.2.3.4.5", "1.2.3.4 ", "+1.2.3.4", "1.02.3.4", "1.-2.3.4", "a.b.c.d", "...",
+		"1.0.0.0", "0.2.3.4", "1.2.0.4", "1.0.3.4", "1.2.3.0", "1.9223372036854775808.3.4", "1.99999999999999999999.3.4",
 	} {
-		cursor := parseCursor(t, "4.5.6")
-		if err := cursor.UnmarshalText([]byte(text)); err == nil || cursor.String() != "4.5.6" {
+		cursor := parseCursor(t, "4.5.6.7")
+		if err := cursor.UnmarshalText([]byte(text)); err == nil || cursor.String() != "4.5.6.7" {
 			t.Errorf("%q gives %v and the error %v", text, cursor, err)
 		}
 	}

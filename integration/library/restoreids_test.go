@@ -3,13 +3,16 @@ package library_test
 import (
 	"errors"
 	"math"
+	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"flotilla"
 	"flotilla/integration/clustertest"
+	"flotilla/quictransport/quictest"
 )
 
 func TestRestoreGivesOutNoIDAgain(t *testing.T) {
@@ -124,7 +127,37 @@ func TestReaderOfCommandsNoticesARestore(t *testing.T) {
 	})
 }
 
-// The second group 7 has the same indexes and terms as the one that the restore has lost.
+func TestBumpTimeOfAnEarlierRestoreIsRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, 1, withShards())
+		cfg := flotilla.RestoreConfig{
+			Archive: c.Backup(), Dir: c.Dir(1), CADir: filepath.Join(c.Dir(1), "..", "ca"), NodeID: 1,
+			Nodes: map[flotilla.NodeID]string{1: c.Node(1).Addr()}, BumpTime: time.Now().Add(time.Second),
+		}
+		// A restore may be repeated as long as its node has not run.
+		for range 2 {
+			c.Wipe(1)
+			_, err := flotilla.Restore(t.Context(), cfg)
+			check(t, err)
+		}
+		network := quictest.NewNetwork(0)
+		defer network.Close()
+		nodeConfig := withShards()
+		nodeConfig.Dir, nodeConfig.CADir, nodeConfig.Conn = cfg.Dir, cfg.CADir, network.Listen(t, cfg.Nodes[1])
+		node, err := flotilla.Open(t.Context(), nodeConfig)
+		check(t, err)
+		check(t, errors.Join(node.WaitReady(t.Context()), node.Kill()))
+
+		c.Wipe(1)
+		if _, err := flotilla.Restore(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), "new BumpTime") {
+			t.Fatalf("the same restore after its cluster has run: %v", err)
+		}
+		cfg.BumpTime = cfg.BumpTime.Add(time.Minute)
+		_, err = flotilla.Restore(t.Context(), cfg)
+		check(t, err)
+	})
+}
+
 func TestIndexBeyondALostGroupsNamesakeIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, 1, withShards())
@@ -150,6 +183,7 @@ func TestIndexBeyondALostGroupsNamesakeIsRefused(t *testing.T) {
 	})
 }
 
+// The second group 7 has the same indexes and terms as the one that the restore has lost.
 func TestCursorOfALostGroupDoesNotFitItsNamesake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, 1, withShards())

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"flotilla/internal/host/feed"
+	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
 
@@ -30,20 +31,30 @@ const (
 var errDroppedInReach = errors.New("the other replicas have dropped the entries")
 
 // Changes yields the commands of each committed entry after a cursor, and waits for more. Each
-// slice has at least one command, and belongs to the caller, except for the commands' Data.
-func (g *Group) Changes(ctx context.Context, after feed.Cursor) iter.Seq2[[]Command, error] {
-	return func(yield func([]Command, error) bool) {
-		err := g.follow(ctx, after, func(commands []Command) bool { return yield(commands, nil) })
+// Change belongs to the caller, except for the commands' Data.
+func (g *Group) Changes(ctx context.Context, after feed.Cursor) iter.Seq2[feed.Change, error] {
+	return func(yield func(feed.Change, error) bool) {
+		err := g.follow(ctx, after, func(change feed.Change) bool { return yield(change, nil) })
 		if err != nil {
-			yield(nil, err)
+			yield(feed.Change{}, err)
 		}
 	}
 }
 
-// follow passes the commands of each entry to visit. It returns nil only if visit returns false.
-func (g *Group) follow(caller context.Context, after feed.Cursor, visit func([]Command) bool) error {
+// follow passes each entry with commands to visit. It returns nil only if visit returns false.
+func (g *Group) follow(caller context.Context, after feed.Cursor, visit func(feed.Change) bool) error {
+	ctx, cancel := g.host.whileRunning(caller)
+	defer cancel()
+	mark, known := g.host.clusterMark(ctx)
+	if !known {
+		return g.endedError(caller)
+	}
 	if after == (feed.Cursor{}) {
-		after.Group = g.id
+		after = feed.Cursor{Group: g.id, Cluster: mark}
+	}
+	if after.Cluster != mark {
+		return fmt.Errorf("group %d: the cursor %v is from another cluster, or from before a restore: %w",
+			g.id, after, wire.ErrCompacted)
 	}
 	if after.Group != g.id {
 		return &Error{
@@ -52,8 +63,6 @@ func (g *Group) follow(caller context.Context, after feed.Cursor, visit func([]C
 			Detail: fmt.Sprintf("the cursor %v is of group %d", after, after.Group),
 		}
 	}
-	ctx, cancel := g.host.whileRunning(caller)
-	defer cancel()
 	reader := g.host.feedReaders.Open(after)
 	defer reader.Close()
 
@@ -73,13 +82,32 @@ func (g *Group) follow(caller context.Context, after feed.Cursor, visit func([]C
 			if ctx.Err() != nil {
 				break
 			}
-			if !visit(slices.Clone(commands)) {
+			after.Index, after.Term = commands[0].Index, commands[0].Term
+			if !visit(feed.Change{Commands: slices.Clone(commands), Cursor: after}) {
 				return nil
 			}
 		}
 		after, source = batch.End, batch.Source
 	}
+	return g.endedError(caller)
+}
 
+// clusterMark returns the mark that this cluster's cursors carry. It waits until the node has
+// learned of the cluster's founding, and gives up if ctx ends.
+func (h *Host) clusterMark(ctx context.Context) (mark uint64, known bool) {
+	for {
+		view := h.View()
+		if founded := view.Founded(); founded != wire.FoundingUnknown {
+			return feed.ClusterMark(view.Identity.ClusterID, founded), true
+		}
+		if syncutil.Sleep(ctx, h.cfg.Heartbeat) != nil {
+			return 0, false
+		}
+	}
+}
+
+// endedError says why a context from whileRunning(caller) has ended.
+func (g *Group) endedError(caller context.Context) error {
 	if caller.Err() != nil {
 		return &Error{Code: wire.CodeTimeout, Group: g.id, Cause: context.Cause(caller)}
 	}

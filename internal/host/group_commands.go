@@ -23,7 +23,7 @@ func (g *Group) Commands(after, through Index, maxBytes int) (commands []Command
 		}
 	}
 	// A restore may have lost an earlier group of this id, whose log was longer.
-	if log, _ := g.host.dir.Log.State(g.id); after > log.Last && g.RestoreMark() != 0 {
+	if log, _ := g.host.dir.Log.State(g.id); after > log.Last && g.host.View().MayPredateRestore(g.id) {
 		return nil, after, wire.ErrCompacted
 	}
 	through = min(through, s.Commit)
@@ -91,7 +91,3 @@ func (g *Group) readCommands(after, through Index, maxBytes int) (commands []Com
 	}
 	return commands, entries[len(entries)-1].Index, nil
 }
-
-// RestoreMark returns catalog.View.RestoreMark of the group. It is exported for flotilla's own
-// packages.
-func (g *Group) RestoreMark() uint64 { return g.host.View().RestoreMark(g.id) }

@@ -19,8 +19,12 @@ func (g *Group) QueryAt(ctx context.Context, request []byte) ([]byte, feed.Curso
 	if err != nil {
 		return nil, feed.Cursor{}, err
 	}
+	mark, known := g.host.clusterMark(queryCtx)
+	if !known {
+		return nil, feed.Cursor{}, g.endedError(ctx)
+	}
 	g.seen.raise(result.Index, result.Term)
-	return result.Value, feed.Cursor{Group: g.id, Index: result.Index, Term: result.Term}, nil
+	return result.Value, feed.Cursor{Group: g.id, Index: result.Index, Term: result.Term, Cluster: mark}, nil
 }
 
 // queryExact is one attempt of QueryAt. It chooses a replica as query does.

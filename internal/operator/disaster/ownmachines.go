@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"flotilla/internal/format/level"
+	"flotilla/raft/wire"
 )
 
 // releasedRefusal begins the Problem with which a node of version 0.10 plans a group that has a
@@ -17,9 +18,10 @@ const releasedRefusal = "its state machine is the program's own"
 func (r *run) checkOwnMachines() error {
 	for _, g := range r.Groups {
 		if strings.HasPrefix(g.Problem, releasedRefusal) {
-			return fmt.Errorf("%s has a program's own state machine, which is recovered only if all survivors run "+
-				"flotilla %s or later: upgrade them and repeat the command; the upgrade need not be finalized",
-				g.Name(), level.Version11.Release())
+			return &wire.Error{Code: wire.CodeUnsafe, Group: g.Group, Detail: fmt.Sprintf(
+				"it has a program's own state machine, which is recovered only if all survivors run flotilla %s "+
+					"or later: upgrade them and repeat the command; the upgrade need not be finalized",
+				level.Version11.Release())}
 		}
 	}
 	return nil

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"flotilla/internal/admin/ops"
+	"flotilla/raft/wire"
 )
 
 func TestPlanOfAnOldNodeForAnOwnMachineIsRefused(t *testing.T) {
@@ -12,7 +13,7 @@ func TestPlanOfAnOldNodeForAnOwnMachineIsRefused(t *testing.T) {
 		"its state machine is the program's own, which cannot be recovered in place: stop the nodes": true,
 	} {
 		r := run{Groups: []ops.GroupRecovery{{Group: 1}, {Group: 2, Problem: problem}}}
-		if err := r.checkOwnMachines(); (err != nil) != isRefused {
+		if err := r.checkOwnMachines(); (wire.CodeOf(err) == wire.CodeUnsafe) != isRefused {
 			t.Errorf("with the problem %q: %v", problem, err)
 		}
 	}

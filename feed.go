@@ -73,7 +73,8 @@ func (g *Group) QueryAt(ctx context.Context, request []byte) ([]byte, Cursor, er
 //   - CodeUnknownGroup: the group was deleted, or has never existed. Its last commands may not have
 //     been yielded.
 //   - CodeBadRequest: the cursor is of another group, such as an earlier one with the same name.
-//     Group 0 and keyspaces are refused with this code too.
+//     That error is also ErrCompacted, so the reader begins again. Group 0 and keyspaces are
+//     refused with this code too.
 //   - CodeConflict: all replicas are on nodes that have yet to be upgraded to 0.11.
 //   - CodeStopped: this node has closed or failed.
 //   - CodeTimeout: ctx has ended. errors.Is finds its cause.

@@ -410,7 +410,8 @@ func TestFeedOfAnIdleImportedGroup(t *testing.T) {
 					t.Errorf("cursor %v: %v, want ErrCompacted", cursor, err)
 				}
 			}
-			if err := subscribe(t, g, 0, foreign).readThrough(1); flotilla.CodeOf(err) != flotilla.CodeBadRequest {
+			err := subscribe(t, g, 0, foreign).readThrough(1)
+			if flotilla.CodeOf(err) != flotilla.CodeBadRequest || !errors.Is(err, flotilla.ErrCompacted) {
 				t.Errorf("the cursor of another group: %v", err)
 			}
 		}

@@ -61,6 +61,8 @@ func (g *Group) follow(caller context.Context, after feed.Cursor, visit func(fee
 			Code:   wire.CodeBadRequest,
 			Group:  g.id,
 			Detail: fmt.Sprintf("the cursor %v is of group %d", after, after.Group),
+			// A name that is used again has another group, and its readers must begin again too.
+			Cause: wire.ErrCompacted,
 		}
 	}
 	reader := g.host.feedReaders.Open(after)

@@ -50,9 +50,10 @@ func (s *subscriber) state() ([]string, flotilla.Cursor, error) {
 func (s *subscriber) open(ctx context.Context, host *flotilla.Host) {
 	s.close()
 	var after flotilla.Cursor
-	if s.err = after.UnmarshalText(mustValue(s.cursor.MarshalText())); s.err != nil {
-		return
+	if err := after.UnmarshalText(mustValue(s.cursor.MarshalText())); err != nil {
+		panic(err)
 	}
+	s.err = nil
 	ctx, cancel := context.WithCancel(ctx)
 	changes := host.Group(s.group.id).Changes(ctx, after)
 	ended := inBackground(func() {

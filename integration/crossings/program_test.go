@@ -31,8 +31,8 @@ import (
 const (
 	// smallestThreshold is the lowest SnapshotThreshold that a node accepts.
 	smallestThreshold = 4 << 10
-	// joinPatience is how long the test waits for the admission of an empty node, before it turns to
-	// the next one.
+	// joinPatience is how long the test waits for the admission of an empty node, before it turns
+	// to the next one.
 	joinPatience = 2 * crossingElection
 
 	hostRecovers   = "Host.Recover"

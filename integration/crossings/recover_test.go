@@ -78,8 +78,8 @@ type remains struct {
 	// readsBucket says that the recovery knows of the backup, and can read it.
 	readsBucket bool
 	// commands has the most that a survivor has applied of each of the embedder's groups, and
-	// keptQuorum those of them that must lose nothing. isArchive says that commands has instead what
-	// they had when an archive was saved.
+	// keptQuorum those of them that must lose nothing. isArchive says that commands has instead
+	// what they had when an archive was saved.
 	commands   map[flotilla.GroupID][]string
 	keptQuorum map[flotilla.GroupID]bool
 	isArchive  bool

@@ -140,13 +140,18 @@ func (w *crossing) recallSubscribers() {
 // overtake writes to the group of a reader that has paused, until the log goes beyond its cursor.
 // If that is from a lost history, its index then belongs to another entry.
 func (w *crossing) overtake(s *subscriber) {
-	const mostCommands = 50 // a cursor from another restore is out of reach
-	_, cursor, _ := s.state()
+	if _, cursor, _ := s.state(); s.host == nil {
+		w.writeBeyond(s.group, cursor.Index())
+	}
+}
+
+func (w *crossing) writeBeyond(g *ownGroup, index flotilla.Index) {
+	const mostCommands = 50 // an index from another restore is out of reach
 	for range mostCommands {
-		if _, r := w.furthest(s.group.id); s.host != nil || !w.feeds(s.group) || r.Applied > cursor.Index() {
+		if _, r := w.furthest(g.id); !w.feeds(g) || r.Applied > index {
 			return
 		}
-		w.eventually(time.Second, func() error { return w.checkOwnGroup(s.group) })
+		w.eventually(time.Second, func() error { return w.checkOwnGroup(g) })
 	}
 }
 
@@ -219,7 +224,9 @@ func (w *crossing) checkCursorIsRefused(cursor flotilla.Cursor, g *ownGroup) {
 	}
 	w.seenOfEmbedder[readerOfNextGroup]++
 	for _, err := range w.anyHost().Group(g.id).Changes(w.ctx(), cursor) {
-		if flotilla.CodeOf(err) != flotilla.CodeBadRequest {
+		// A cursor from before a restore is refused for its cluster, whichever group it names.
+		mayBeOfLostCluster := w.hasRestoredIDs && errors.Is(err, flotilla.ErrCompacted)
+		if flotilla.CodeOf(err) != flotilla.CodeBadRequest && !mayBeOfLostCluster {
 			w.failf("%v answers the cursor %v of an earlier group with %v", g, cursor, err)
 		}
 	}
@@ -276,6 +283,7 @@ func (w *crossing) nodeWithEntriesAfter(g *ownGroup, cursor flotilla.Cursor) flo
 // checkIndexIsRefused tries an index from before a restore on Group.Commands. That call knows of no
 // term, so only the leap of the indexes keeps its caller from skipping commands.
 func (w *crossing) checkIndexIsRefused(g *ownGroup, after flotilla.Index) {
+	w.writeBeyond(g, after)
 	at, _ := w.furthest(g.id)
 	commands, _, err := at.Host.Group(g.id).Commands(after, math.MaxInt64, 1)
 	if !errors.Is(err, flotilla.ErrCompacted) {

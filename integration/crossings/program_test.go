@@ -382,7 +382,8 @@ func TestNamedGroupStories(t *testing.T) {
 		nodes int
 		steps []string
 	}{
-		{"lost nodes", 5, steps(survivorsLag, hostRecovers, renewNamed)},
+		{"lost nodes", 5, steps(survivorsLag, hostRecovers)},
+		{"deletion", 3, steps(deleteNamed, deleteNamed)},
 		{"lost disks", 3, steps("snapshot a group of the embedder", survivorsLag, commandRejoins)},
 		{"restore", 3, steps(saveArchive, createOnDisk, createOnDisk, "cold start", restoreArchive, renewNamed)},
 	} {

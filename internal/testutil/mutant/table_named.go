@@ -50,7 +50,7 @@ var namedFaults = []Mutant{
 	{
 		Name:   "directory-outlasts-replica",
 		Breaks: "a machine's directory stays when its replica is removed",
-		Killer: namedStory + "lost_nodes",
+		Killer: namedStory + "deletion",
 		Edits: []Edit{{
 			"internal/host/machines/disk.go",
 			"return r.directories.Erase(id)",

@@ -16,7 +16,7 @@ import (
 )
 
 func main() {
-	id := flag.Int("id", 1, "this node, from 1 to 3")
+	id := flag.Int("id", 1, "this node: 1 to 3 found the cluster, and others join it")
 	port := flag.Int("port", 8500, "node N uses this port plus N, for UDP and TCP")
 	flag.Parse()
 	addr := func(id int) string { return fmt.Sprint("127.0.0.1:", *port+id) }
@@ -26,6 +26,9 @@ func main() {
 	cfg.Dir, cfg.CADir = fmt.Sprint("data/shards/", *id), "data/shards/ca"
 	cfg.Logger = slog.Default()
 	cfg.InitialCluster = map[flotilla.NodeID]string{1: addr(1), 2: addr(2), 3: addr(3)}
+	if *id > 3 {
+		cfg.InitialCluster, cfg.Join = nil, []string{addr(1), addr(2), addr(3)}
+	}
 
 	ctx := context.Background()
 	node, err := server.Open(ctx, cfg, server.Config{LocalNames: true})

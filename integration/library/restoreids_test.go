@@ -158,6 +158,24 @@ func TestBumpTimeOfAnEarlierRestoreIsRefused(t *testing.T) {
 	})
 }
 
+func TestRestoredReplicaTellsALagFromAnotherRestore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, 1, withShards())
+		c.Restore(c.Backup())
+		add(t, c.Node(1), 1, 1)
+		g := c.Node(1).Group(1)
+		end, _, err := g.LogEnd()
+		check(t, err)
+		if _, _, err := g.Commands(end+100, math.MaxInt64, 1<<20); err != nil {
+			t.Errorf("an index that another replica may have reached: %v", err)
+		}
+		anHourAhead := end + flotilla.Index(time.Hour.Microseconds())
+		if _, _, err := g.Commands(anHourAhead, math.MaxInt64, 1<<20); !errors.Is(err, flotilla.ErrCompacted) {
+			t.Errorf("an index from a restore with a later time: %v, want ErrCompacted", err)
+		}
+	})
+}
+
 func TestIndexBeyondALostGroupsNamesakeIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, 1, withShards())

@@ -22,8 +22,7 @@ func (g *Group) Commands(after, through Index, maxBytes int) (commands []Command
 			Detail: "no replica serves here",
 		}
 	}
-	// A restore may have lost an earlier group of this id, whose log was longer.
-	if log, _ := g.host.dir.Log.State(g.id); after > log.Last && g.host.View().MayPredateRestore(g.id) {
+	if after > s.Commit && g.isOfLostLog(after) {
 		return nil, after, wire.ErrCompacted
 	}
 	through = min(through, s.Commit)
@@ -34,6 +33,22 @@ func (g *Group) Commands(after, through Index, maxBytes int) (commands []Command
 		return nil, after, wire.ErrCompacted // a snapshot is about to take the log's place
 	}
 	return g.readCommands(after, through, maxBytes)
+}
+
+// isOfLostLog reports whether index is so far beyond this replica's log that it must be from a
+// longer log of the group, which a restore has lost.
+func (g *Group) isOfLostLog(index Index) bool {
+	// A log that a restore has made begins beyond leapt. Those of two restores are a million
+	// entries apart for each second between their times, which is more than a replica lags.
+	const leapt, maxLag = 1_000_000_000, 1_000_000
+	log, _ := g.host.dir.Log.State(g.id)
+	if log.Last == 0 || !g.keepsUp() || !g.host.View().MayPredateRestore(g.id) {
+		return false
+	}
+	if log.First > leapt {
+		return index > log.Last+maxLag
+	}
+	return index > log.Last
 }
 
 // LogEnd returns the index and the term of the last entry that this node's replica has stored,

@@ -132,8 +132,9 @@ func (a *account) laterWithoutData(ctx context.Context, name string, last *saved
 
 // mayPrecedeDeletion reports whether catalogs[i] may be the last that has some group.
 func mayPrecedeDeletion(catalogs []piece, i int) bool {
-	// The mark in a key may be one catalog late (see deletionMark).
-	return i == len(catalogs)-1 || catalogs[i].Revision != catalogs[min(i+2, len(catalogs)-1)].Revision
+	// The mark in a key may be one catalog late (see deletionMark), so only the catalog after the
+	// next one shows that nothing was deleted.
+	return i+2 >= len(catalogs) || catalogs[i].Revision != catalogs[i+2].Revision
 }
 
 // isAfter reports whether r has had its name after other. Without ranks the ids must do.

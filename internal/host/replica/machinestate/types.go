@@ -49,13 +49,13 @@ func typeOf(v reflect.Value, depth int) MachineType {
 		return OwnMachine
 	}
 	machine := reflect.TypeFor[multiraft.StateMachine]()
-	for i := range v.NumField() {
-		t := v.Field(i).Type()
+	for _, field := range v.Fields() {
+		t := field.Type()
 		if t == reflect.TypeFor[kvwire.MachineMark]() {
 			return KVMachine
 		}
 		isMachine := t.Implements(machine) || reflect.PointerTo(t).Implements(machine)
-		if isMachine && typeOf(v.Field(i), depth-1) != OwnMachine {
+		if isMachine && typeOf(field, depth-1) != OwnMachine {
 			return KVWrapper
 		}
 	}

@@ -30,7 +30,7 @@ const (
 	// catalogName is the catalog's file. Moving it into place is the last step, which completes the
 	// restore.
 	catalogName = "catalog.db"
-	// keyspacesName is the folder of the keyspaces' files, which the node fills at its first start.
+	// keyspacesName is the folder of the keyspaces' files.
 	keyspacesName = "keyspaces"
 	// lostFound is the folder that a newly formatted volume contains. Such a volume counts
 	// as empty.
@@ -41,9 +41,11 @@ var (
 	// restoredFolders are the folders that a restore fills. Each may be a volume of its own, so
 	// they are filled in place instead of being built elsewhere and renamed.
 	restoredFolders = []string{"snap", "recv", "log"}
+	// stateFolders are those that the node fills at its first start.
+	stateFolders = []string{keyspacesName, machinestate.Folder}
 	// nodeFolders are all folders of a node. They may exist in the target directory, if they are
 	// empty.
-	nodeFolders = append([]string{keyspacesName, machinestate.Folder}, restoredFolders...)
+	nodeFolders = slices.Concat(stateFolders, restoredFolders)
 	// allowedEntries may exist in the target directory, whatever they contain.
 	allowedEntries = []string{"tls", lostFound, aside.Dir, aside.LabelFile, owner.ProofFile}
 )
@@ -198,8 +200,10 @@ func (d *directory) clear() error {
 			return err
 		}
 	}
-	if err := owner.Unmark(filepath.Join(d.path, keyspacesName)); err != nil {
-		return err
+	for _, name := range stateFolders {
+		if err := owner.Unmark(filepath.Join(d.path, name)); err != nil {
+			return err
+		}
 	}
 	if err := fileutil.SyncDir(d.path); err != nil {
 		return err

@@ -72,7 +72,9 @@ func TestProfilesOfContentionHaveSamples(t *testing.T) {
 	var mu sync.Mutex
 	var contenders sync.WaitGroup
 	t.Cleanup(contenders.Wait)
-	for range 4 {
+	// With two contenders, the mutex's queue empties at each turn. The runtime does not time a
+	// queue that has had waiters ever since before the sampling began.
+	for range 2 {
 		contenders.Go(func() {
 			for t.Context().Err() == nil {
 				mu.Lock()

@@ -20,14 +20,18 @@ import (
 // 7, provided that the leader's term began at or before 7.
 //
 // It runs when a follower acknowledges entries, when a write of the leader's own becomes durable,
-// and when the membership changes. Other nodes only learn the result: in handleAppend,
-// handleHeartbeat, commitReadIndex, learnCommit, or from a snapshot.
+// and when the membership changes. Other nodes learn the result: in handleAppend, handleHeartbeat,
+// commitReadIndex, learnCommit, or from a snapshot. Or they anticipate it, by an offer (offer.go).
 func (c *Core) advanceCommit() {
 	// A follower's Match is the last index that it is known to have on disk. termStart is the index
 	// of the first entry of the leader's term.
 	match := func(f *progress.Follower) uint64 { return uint64(f.Match()) }
 	if i := wire.Index(c.quorumValue(uint64(c.log.durable), match)); i > c.commit && i >= c.lead.termStart {
+		readsMayWait := c.offered > c.commit
 		c.setCommit(i)
+		if readsMayWait {
+			c.confirmReads()
+		}
 		// Have the next call of Ready, which collects the outgoing messages, send the new commit
 		// index to the followers.
 		c.lead.sendPending = true

@@ -63,6 +63,9 @@ type Core struct {
 	// verified is the index up to which our log is known to equal that of the present
 	// term's leader.
 	verified wire.Index
+	// offered is the highest index that the present leader, which may be this node, has offered
+	// (offer.go).
+	offered wire.Index
 
 	// persist tracks the writes to the disk, and holds the messages that wait for them. apply
 	// tracks which committed entries were handed out and applied. votes is used only by a
@@ -231,7 +234,7 @@ func (c *Core) setRole(r Role, leader wire.NodeID) {
 		c.expediteTicks = 0
 	}
 	c.verified = c.commit
-	c.reads.leaderCommit = 0
+	c.reads.leaderCommit, c.offered = 0, 0
 	c.asleep, c.transferElection = false, false
 	c.refuseReads(nil)
 	c.lead.end()

@@ -8,7 +8,8 @@
 // leadership transfer, read-index, learners, membership changes of one voter or by joint consensus,
 // and flow control by probes and windows. THESIS.md lists where it differs.
 //
-// advanceCommit in commit.go decides that an entry is committed.
+// advanceCommit in commit.go decides that an entry is committed. A follower may anticipate that
+// decision, if the leader has made an offer (offer.go).
 //
 // # Driving a core
 //
@@ -51,6 +52,7 @@
 //	rescue.go       a leader for a group whose majority is permanently lost
 //	leader.go       becoming leader, proposals, heartbeats
 //	commit.go       the commit rule
+//	offer.go        a follower that commits by itself
 //	replicate.go    what is sent to whom, acknowledgements, refusals
 //	read.go         read indexes
 //	sleep.go        groups in which nothing happens
@@ -108,4 +110,8 @@
 //	     and does not campaign before it has applied that change.
 //	I22  The winner of a rescue has every entry that a survivor knows to be committed* in an
 //	     earlier term. Other committed entries may be lost, which is the one exception to I6.
+//	I23  A leader offers only entries that are on its disk, that are committed or of its term, and
+//	     that precede every change of the membership which is not in effect. It offers them only
+//	     to a voter with which it is a quorum. A follower commits an offered entry only when that
+//	     is on its own disk.
 package raft

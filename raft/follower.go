@@ -85,6 +85,8 @@ func (c *Core) handleAppend(m wire.Message) error {
 	c.setCommit(max(c.commit, min(m.Commit, verified)))
 	// The answer to a read may have told us a higher commit index before its entries had arrived.
 	c.commitReadIndex()
+	c.acceptOffer(&m)
+	c.finishForwardedReads(m.Commit)
 	if m.IsCommitNotice() {
 		// A commit notice is an append without entries, which only announces the commit index. It
 		// needs no answer, because the earlier appends were acknowledged separately. If such an
@@ -212,6 +214,7 @@ func (c *Core) handleHeartbeat(m wire.Message) error {
 		return err
 	}
 	c.setCommit(max(c.commit, min(m.Commit, c.verified)))
+	c.finishForwardedReads(m.Commit)
 	reply := newMessage(m.From, wire.MsgHeartbeatReply)
 	reply.Index = c.commit
 	reply.SetDeclinesLeadership(c.unfit)

@@ -27,6 +27,8 @@ type leadership struct {
 	// termStart is the index of the empty entry that began the term. All entries from there on are
 	// of this term.
 	termStart wire.Index
+	// toOffer is the index up to which the host has asked for an offer (offer.go).
+	toOffer wire.Index
 	// followers are all other members, sorted by node id.
 	followers []progress.Follower
 	// removed lists the followers removed in this term, once per removal. The number of times that

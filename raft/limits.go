@@ -35,6 +35,10 @@ const (
 	// flooding the core.
 	maxWaitingReads = 1 << 12
 
+	// maxBatchesForOffer is how many batches of committed entries may wait for the leader's machine
+	// while the leader still makes offers. A machine that keeps up has one or two.
+	maxBatchesForOffer = 8
+
 	// maxHeld is the maximum number of outgoing messages that wait for a write to become durable.
 	// The disk may be stuck for hours while peers keep sending. The limit leaves room for the
 	// acknowledgements of hundreds of writes, and for the vote requests of the largest group.

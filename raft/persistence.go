@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"math"
 	"slices"
 
 	"flotilla/internal/util/assert"
@@ -32,13 +33,13 @@ type persistence struct {
 	// commitRequested is true if the commit index is to be written even if there is nothing else to
 	// write (see StoreCommit).
 	commitRequested bool
+	// stalledTicks counts the ticks for which writes have been in flight without one completing.
+	stalledTicks int32
 	// compactTo, if not 0, is the index up to which the next write is to drop the stored log
 	// (CompactTo).
 	compactTo wire.Index
 	// held are the messages that may leave only after a write, oldest first.
 	held []heldMessage
-	// stalledTicks counts the ticks for which writes have been in flight without one completing.
-	stalledTicks int
 }
 
 // heldMessage is a message that leaves when the write with token need is durable.
@@ -80,7 +81,7 @@ func (p *persistence) tick() {
 		p.stalledTicks = 0
 		return
 	}
-	p.stalledTicks++
+	p.stalledTicks = min(p.stalledTicks, math.MaxInt32-1) + 1
 }
 
 // setTermAndVote changes term and vote. It drops the held messages of older terms.
@@ -112,7 +113,7 @@ func (c *Core) StoreCommit() { c.persist.commitRequested = true }
 
 // diskHangs reports whether writes have been in flight for an election timeout without any becoming
 // durable. Such a node gives up the leadership, and does not campaign.
-func (c *Core) diskHangs() bool { return c.persist.stalledTicks >= c.cfg.ElectionTicks }
+func (c *Core) diskHangs() bool { return int(c.persist.stalledTicks) >= c.cfg.ElectionTicks }
 
 // takeUpdate puts all that has to be written into rd, as one write with a new token. It does
 // nothing if there is nothing to write. Every write includes the current commit index. So a node
@@ -159,7 +160,7 @@ func (c *Core) takeUpdate(rd *Ready) {
 // Persisted tells the core that the writes with the token t and all earlier tokens are durable, and
 // visible in the LogReader. The messages that have waited for them leave with the next Ready. A
 // candidate counts its vote for itself only from now on, and a leader likewise counts the written
-// entries of its own log towards a commit.
+// entries of its own log towards a commit. So does a follower that has an offer.
 func (c *Core) Persisted(t Token) {
 	assert.That(t <= c.persist.issued, "I15: a token is durable that was never handed out")
 	if c.err != nil || t <= c.persist.done {
@@ -177,6 +178,10 @@ func (c *Core) Persisted(t Token) {
 	}
 	if c.role == Leader {
 		c.advanceCommit()
+		c.advanceOffer()
+	} else {
+		c.commitOffered()
+		c.finishForwardedReads(c.commit)
 	}
 	c.trimLog()
 }

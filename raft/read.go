@@ -9,11 +9,15 @@ import (
 )
 
 // reads holds the linearizable reads that wait for a read index (thesis section 6.4). The read
-// index is the leader's commit index, and is valid once the leader has confirmed that it still
+// index is the leader's CommitBound, and is valid once the leader has confirmed that it still
 // leads. On a leader, each read passes through two lists:
 //
 //	waiting   until an entry of this term is committed, and the next Ready is taken
-//	started   in a round, until a majority has answered that round
+//	started   in a round, until a majority has answered that round and the index is committed
+//
+// The host gets only read indexes that are committed, since an index that is merely offered
+// (offer.go) may never be reached. A voter can commit such an index sooner than the leader. So the
+// leader answers it with the offer, and the read waits at the voter instead.
 //
 // A round is a heartbeat to all followers under a number that this core never reuses. It confirms
 // only reads that arrived before it began. Later heartbeats repeat the latest number, so a lost
@@ -34,13 +38,14 @@ type reads struct {
 	round   uint64 // the latest round
 	waiting []readRequest
 	started []readRequest // by rising round
-	// forwarded holds the reads that this node, as a follower, has sent to the leader.
+	// forwarded holds the reads that this node, as a follower, has sent to the leader. Those that
+	// have an index wait until it is known to be committed.
 	forwarded []readRequest
 	// nonce numbers the forwarded reads. It starts at random, so that a reply from before a restart
 	// matches no new read.
 	nonce uint64
-	// leaderCommit is the highest read index that this follower has got from its present leader.
-	// The entries up to that index are known to be committed.
+	// leaderCommit is the highest commit index that this follower has got from its present leader
+	// in the answer to a read.
 	leaderCommit wire.Index
 	// done are this node's own finished reads, which the next Ready hands out.
 	done []Read
@@ -52,7 +57,7 @@ type readRequest struct {
 	counts  bool        // the asker is a follower that counts as having answered
 	context uint64      // the asker's number for the read
 	round   uint64      // if started, the round that confirms it; if forwarded, the nonce sent
-	// index is the read index: the leader's commit index when the read was started.
+	// index is the read index: the leader's CommitBound when the read was started.
 	index     wire.Index
 	arrivedAt uint64 // the tick at which it arrived
 }
@@ -60,8 +65,8 @@ type readRequest struct {
 func (r *reads) waitingCount() int { return len(r.waiting) + len(r.started) + len(r.forwarded) }
 
 // ReadIndex asks for a read index. Every write that was acknowledged before the call is at or below
-// that index, so a read is linearizable once the machine has applied it. context is the caller's
-// number for the read.
+// that index, so a read is linearizable once the machine has applied it. The index is committed.
+// context is the caller's number for the read.
 //
 // Exactly one Read with the same context comes in Ready.Reads, with the index or with a
 // *wire.Error: CodeNotLeader or CodeNoLeader (also when no majority answered within an election
@@ -112,8 +117,8 @@ func (c *Core) refuseReadIndex(m wire.Message) error {
 	return nil
 }
 
-// handleReadIndexReply finishes the forwarded read that the leader's reply m answers. m.Context is
-// the nonce that was sent, which a forwarded read keeps in its field round.
+// handleReadIndexReply gives a forwarded read the leader's answer, m. m.Context is the nonce that
+// was sent, which a forwarded read keeps in its field round.
 func (c *Core) handleReadIndexReply(m wire.Message) error {
 	i := slices.IndexFunc(c.reads.forwarded, func(req readRequest) bool {
 		return req.round == m.Context
@@ -123,16 +128,36 @@ func (c *Core) handleReadIndexReply(m wire.Message) error {
 	}
 	if m.Refused() {
 		c.finishRead(c.reads.forwarded[i], 0, c.notLeader())
-	} else {
-		c.reads.leaderCommit = max(c.reads.leaderCommit, m.Index)
-		c.commitReadIndex()
-		c.finishRead(c.reads.forwarded[i], m.Index, nil)
+		c.reads.forwarded = slices.Delete(c.reads.forwarded, i, i+1)
+		return nil
 	}
-	c.reads.forwarded = slices.Delete(c.reads.forwarded, i, i+1)
+
+	committed := m.Index
+	if m.Offer() != 0 {
+		committed = m.Commit
+	}
+	c.reads.forwarded[i].index = m.Index
+	c.reads.leaderCommit = max(c.reads.leaderCommit, committed)
+	c.commitReadIndex()
+	c.acceptOffer(&m)
+	c.finishForwardedReads(committed)
 	return nil
 }
 
-// commitReadIndex raises a follower's commit index to the latest read index, but not beyond
+// finishForwardedReads hands out the answered reads whose index is committed, here or according to
+// the leader, whose commit index is at least leaderCommit.
+func (c *Core) finishForwardedReads(leaderCommit wire.Index) {
+	committed := max(c.commit, leaderCommit)
+	c.reads.forwarded = slices.DeleteFunc(c.reads.forwarded, func(req readRequest) bool {
+		isDone := req.index != 0 && req.index <= committed
+		if isDone {
+			c.finishRead(req, req.index, nil)
+		}
+		return isDone
+	})
+}
+
+// commitReadIndex raises a follower's commit index to reads.leaderCommit, but not beyond
 // c.verified, the index up to which its log is known to match the leader's. A read then need not
 // wait for the leader to announce the commit in a message that may be lost. commitReadIndex also
 // runs after an append, because a read index can arrive before its entries.
@@ -158,7 +183,7 @@ func (c *Core) startReadRound() {
 	// immediately only if the leader and the asker are a quorum.
 	earlier := len(r.started)
 	for _, req := range r.waiting {
-		req.round, req.index = r.round+1, c.commit
+		req.round, req.index = r.round+1, c.CommitBound()
 		if !c.confirmRead(req) {
 			r.started = append(r.started, req)
 		}
@@ -170,15 +195,18 @@ func (c *Core) startReadRound() {
 	}
 }
 
-// confirmReads answers the started reads that have a quorum.
+// confirmReads answers the started reads that can be answered now.
 func (c *Core) confirmReads() {
 	c.reads.started = slices.DeleteFunc(c.reads.started, c.confirmRead)
 }
 
 // confirmRead answers req if a quorum is known to have been in this term after the read began, and
 // reports whether it has answered. This node, the asker, and the followers that have answered req's
-// round all count towards that quorum.
+// round all count towards that quorum. The read's index must be committed, or offered to the asker.
 func (c *Core) confirmRead(req readRequest) bool {
+	if req.index > c.committableBy(c.lead.follower(req.from)) {
+		return false
+	}
 	// confirmed is the highest round that a majority has answered. The leader itself, and an asker
 	// that counts, are taken to have answered req.round.
 	confirmed := c.quorumValue(req.round, func(f *progress.Follower) uint64 {
@@ -217,6 +245,10 @@ func (c *Core) finishRead(req readRequest, i wire.Index, err *wire.Error) {
 		m := newMessage(req.from, wire.MsgReadIndexReply)
 		m.Context, m.Index = req.context, i
 		m.SetRefused(err != nil)
+		if i > c.commit {
+			m.Commit = c.commit
+			m.SetOffer(c.offered)
+		}
 		c.send(m)
 		return
 	}

@@ -26,7 +26,8 @@ type Token uint64
 type Read struct {
 	// Context is the number that the caller has passed to ReadIndex to identify the read.
 	Context uint64
-	// Index is the read index: the read is linearizable once the state machine has applied it.
+	// Index is the read index, which is committed. The read is linearizable once the state machine
+	// has applied it.
 	Index wire.Index
 	// Err, if not nil, is a *wire.Error that says why there is no Index: this replica is not the
 	// leader, or it knows no leader. The read may be tried again.

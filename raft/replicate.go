@@ -54,9 +54,9 @@ func (c *Core) replicateTo(f *progress.Follower) {
 		}
 	}
 
-	// Everything is sent. Send a commit notice if the follower holds committed entries beyond the
-	// last commit index that it was sent (Told).
-	if f.State() == progress.Replicate && f.Told() < min(c.commit, f.Next()-1) {
+	// Everything is sent. Send a commit notice if the follower holds committed or offered entries
+	// beyond the last such index that it was sent (Told).
+	if f.State() == progress.Replicate && f.Told() < min(c.committableBy(f), f.Next()-1) {
 		notice := newMessage(f.Node(), wire.MsgAppend)
 		// A commit notice is an empty append that needs no reply. It is marked as one only if the
 		// follower has said that it accepts that (QuietNotices). Any other follower gets an
@@ -103,8 +103,9 @@ func (c *Core) sendAppend(f *progress.Follower, maxBytes int) bool {
 	m.Index, m.LogTerm = prev, term
 	m.Entries = entries
 	m.Commit = c.commit
+	m.SetOffer(c.offerFor(f))
 	c.send(m)
-	f.Sent(last, bytes, min(c.commit, last))
+	f.Sent(last, bytes, min(c.committableBy(f), last))
 	return true
 }
 
@@ -126,8 +127,9 @@ func (c *Core) sendEmptyAs(f *progress.Follower, m wire.Message) {
 	m.Context = f.Life()
 	m.Index, m.LogTerm = prev, term
 	m.Commit = c.commit
+	m.SetOffer(c.offerFor(f))
 	c.send(m)
-	f.Sent(prev, 0, min(c.commit, prev))
+	f.Sent(prev, 0, min(c.committableBy(f), prev))
 }
 
 // handleLogReadError handles a failed read of the entries for f. If they are compacted, f needs a

@@ -17,7 +17,7 @@ import (
 // normally declines a transfer.
 type transfer struct {
 	to    wire.NodeID
-	ticks int
+	ticks int32
 	// timeoutNowSent says that the voter was told to campaign.
 	timeoutNowSent bool
 }
@@ -97,7 +97,7 @@ func (c *Core) tickTransfer() {
 		return
 	}
 	t.ticks++
-	if t.ticks >= c.cfg.ElectionTicks {
+	if int(t.ticks) >= c.cfg.ElectionTicks {
 		*t = transfer{}
 	}
 }

@@ -73,7 +73,7 @@ type Follower struct {
 	matchAdvanced bool
 	// quietTicks counts ticks since the follower was last heard.
 	quietTicks int
-	// sentCommit is the commit index that the follower was last sent in an append.
+	// sentCommit is the highest commit index or offer that the follower was sent in an append.
 	sentCommit wire.Index
 	// commit is the commit index that the follower last reported in a heartbeat reply.
 	commit wire.Index
@@ -125,7 +125,7 @@ func (f *Follower) Window() *Window { return &f.window }
 // Quiet returns how many ticks ago the follower was last heard.
 func (f *Follower) Quiet() int { return f.quietTicks }
 
-// Told returns the commit index that the leader has last sent to the follower in an append.
+// Told returns the highest commit index or offer that the follower was sent in an append.
 func (f *Follower) Told() wire.Index { return f.sentCommit }
 
 // Commit returns the commit index that the follower reported last.

@@ -1,7 +1,7 @@
 package wire
 
 // A Message has only one boolean field, Reject, and each type of message uses it for a purpose of
-// its own. Some types have no use for the number HintTerm, and use it as a second flag. The methods
+// its own. Some types have no use for the number HintTerm, and give it another meaning. The methods
 // in this file give a name to each of these meanings. Except for IsAck they do not check the type,
 // so call each only for the types that its comment names.
 
@@ -58,7 +58,15 @@ func (m *Message) SetAcceptsCommitNotices() { m.HintTerm = 1 }
 
 // SnapshotUrgent reports whether a MsgHeartbeat or MsgAppend says that the snapshot which is being
 // sent to its receiver is urgent. An urgent transfer is not slowed down in favour of other work.
-func (m *Message) SnapshotUrgent() bool { return m.HintTerm != 0 }
+func (m *Message) SnapshotUrgent() bool { return m.HintTerm&1 != 0 }
 
 // SetSnapshotUrgent makes SnapshotUrgent report true.
-func (m *Message) SetSnapshotUrgent() { m.HintTerm = 1 }
+func (m *Message) SetSnapshotUrgent() { m.HintTerm |= 1 }
+
+// Offer returns the index up to which the receiver of a MsgAppend or MsgReadIndexReply may count
+// the sender's disk towards a quorum (see raft.Core.Offer), or 0. It shares HintTerm with
+// SnapshotUrgent, which has the lowest bit.
+func (m *Message) Offer() Index { return Index(m.HintTerm >> 1) }
+
+// SetOffer sets what Offer returns.
+func (m *Message) SetOffer(i Index) { m.HintTerm = Term(i)<<1 | m.HintTerm&1 }

@@ -30,7 +30,7 @@ const (
 	// MsgVoteReply answers a MsgVote. It is sent only after the vote is on disk.
 	MsgVoteReply MessageType = 4
 	// MsgAppend carries the Entries that follow the entry (Index, LogTerm), and the leader's commit
-	// index in Commit. See also IsCommitNotice and SnapshotUrgent.
+	// index in Commit. See also IsCommitNotice, Offer and SnapshotUrgent.
 	MsgAppend MessageType = 5
 	// MsgAppendReply acknowledges that the sender's durable log matches the leader's up to Index;
 	// see also AcceptsCommitNotices. If the append is Refused, Index repeats the Index of that
@@ -50,7 +50,8 @@ const (
 	// recognizes the reply. See also SenderCounts.
 	MsgReadIndex MessageType = 9
 	// MsgReadIndexReply answers a MsgReadIndex, and repeats its Context. Index is the read index,
-	// unless the request is Refused.
+	// unless the request is Refused. That index is committed, unless the message has an Offer.
+	// Commit is then the leader's commit index.
 	MsgReadIndexReply MessageType = 10
 	// MsgTimeoutNow orders the receiver to campaign immediately (thesis section 3.10).
 	MsgTimeoutNow MessageType = 11

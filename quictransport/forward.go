@@ -44,6 +44,9 @@ type forwardLaneSet struct {
 	calls     map[uint64]*call
 	lastID    uint64
 	callBytes int
+	// unawaited counts those of the calls whose callers have left (unawaited.go), and
+	// unawaitedBytes is the sum of their sizes.
+	unawaited, unawaitedBytes int
 	// serving are the peer's requests in flight, and servingBytes the sum of their sizes.
 	serving      map[uint64]*inboundRequest
 	servingBytes int
@@ -75,6 +78,8 @@ type call struct {
 	bytes int
 	lane  *forwardLane // a cancellation takes the same lane, so as not to overtake its request
 	done  chan result  // buffered, for the only result
+	// leftAt is when the caller has left with an early answer, or never. The set's mutex guards it.
+	leftAt clock
 }
 
 // result is the outcome of a call: the reply of the peer, or an error.
@@ -97,14 +102,14 @@ func (c *conn) queueRequest(ctx context.Context, body []byte, member *pipeline.M
 	set.mu.Lock()
 	defer set.mu.Unlock()
 	item := framing.Item{Kind: framing.ItemRequest, Number: timeoutMillis, Body: body}
+	awaited, awaitedBytes := len(set.calls)-set.unawaited, set.callBytes-set.unawaitedBytes
 	switch {
 	case set.calls == nil: // the connection has ended
 		return 0, nil, c.unreachable()
-	case len(set.calls) >= limits.Forwards, exceedsLimit(set.callBytes, len(body), limits.ForwardBytes):
+	case awaited >= limits.Forwards, exceedsLimit(awaitedBytes, len(body), limits.ForwardBytes):
 		// Too many requests, or too many bytes of them, await a reply.
 		c.t.counters.lanes[framing.LaneForward].dropped.Add(1)
-		return 0, nil, c.peerError(wire.CodeOverloaded, "%d requests of %d bytes are under way",
-			len(set.calls), set.callBytes)
+		return 0, nil, c.peerError(wire.CodeOverloaded, "%d requests of %d bytes are under way", awaited, awaitedBytes)
 	case exceedsLimit(set.backlog(), item.Size(), limits.LaneBytes):
 		// Too many bytes wait for the writer.
 		c.t.counters.lanes[framing.LaneForward].dropped.Add(1)
@@ -166,7 +171,7 @@ func (set *forwardLaneSet) expectsMore() bool {
 	set.mu.Lock()
 	defer set.mu.Unlock()
 	items := set.lanes[smallLane].items
-	return items > 0 && len(set.calls)+len(set.serving) > items
+	return items > 0 && len(set.calls)-set.unawaited+len(set.serving) > items
 }
 
 // removeCall removes a pending call and reports whether it existed; the set's mutex is held.
@@ -178,6 +183,10 @@ func (c *conn) removeCall(id uint64) (*call, bool) {
 		set.callBytes -= pending.bytes
 		c.t.counters.forwardsOut.Add(-1)
 	}
+	if ok && pending.leftAt != never {
+		set.unawaited--
+		set.unawaitedBytes -= pending.bytes
+	}
 	return pending, ok
 }
 
@@ -187,7 +196,12 @@ func (c *conn) complete(id uint64, r result) {
 	c.forward.mu.Lock()
 	pending, ok := c.removeCall(id)
 	c.forward.mu.Unlock()
-	if ok {
+	switch {
+	case !ok:
+	case pending.leftAt != never:
+		pending.leftAt = never
+		c.forward.freeCalls.Put(pending)
+	default:
 		// Tell the writer that this caller may soon send another request.
 		c.forward.coalescer.Expect(1)
 		pending.done <- r
@@ -206,9 +220,21 @@ func (c *conn) abandon(id uint64) {
 }
 
 // awaitReply waits for the reply to a call. until is a second context that limits the wait. If
-// either context ends first, awaitReply abandons the call.
-func (c *conn) awaitReply(ctx, until context.Context, id uint64, pending *call) ([]byte, error) {
+// either context ends first, awaitReply abandons the call. After a signal on answered it leaves the
+// call, if it may.
+func (c *conn) awaitReply(
+	ctx, until context.Context,
+	answered <-chan struct{},
+	id uint64,
+	pending *call,
+) ([]byte, error) {
 	select {
+	case <-answered:
+		if !c.leave(id) {
+			return c.awaitReply(ctx, until, nil, id, pending)
+		}
+		c.forward.coalescer.Expect(1)
+		return nil, wire.ErrAnswered
 	case r := <-pending.done:
 		c.forward.freeCalls.Put(pending)
 		if r.err != nil {
@@ -232,7 +258,7 @@ func (c *conn) endForwards() {
 	set.mu.Lock()
 	calls := set.calls
 	set.calls = nil
-	set.callBytes = 0
+	set.callBytes, set.unawaited, set.unawaitedBytes = 0, 0, 0
 	set.mu.Unlock()
 	c.t.counters.forwardsOut.Add(-int64(len(calls)))
 	for _, pending := range calls {
@@ -320,11 +346,20 @@ func (c *conn) resend(l *forwardLane, seq uint64) {
 //   - With CodeUnknownOutcome, the request may have reached the peer.
 //   - An error of the peer's handler is returned as it is.
 func (t *Transport) Forward(ctx context.Context, to wire.NodeID, request []byte) ([]byte, error) {
-	return t.ForwardUntil(ctx, context.Background(), to, request)
+	return t.ForwardUntil(ctx, context.Background(), nil, to, request)
 }
 
 // ForwardUntil is like Forward, but also stops waiting when the context until ends.
-func (t *Transport) ForwardUntil(ctx, until context.Context, to wire.NodeID, request []byte) ([]byte, error) {
+//
+// A signal on answered, which may be nil, says that the caller has learned the result in another
+// way. ForwardUntil then returns wire.ErrAnswered, and the request goes on at the peer. If too many
+// requests go on in that way already, it keeps waiting for the reply.
+func (t *Transport) ForwardUntil(
+	ctx, until context.Context,
+	answered <-chan struct{},
+	to wire.NodeID,
+	request []byte,
+) ([]byte, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, &wire.Error{
 			Code:   wire.CodeTimeout,
@@ -348,7 +383,7 @@ func (t *Transport) ForwardUntil(ctx, until context.Context, to wire.NodeID, req
 	}
 	// If the request is a command in a pipeline, the next one may now be queued behind it.
 	member.PassTurn()
-	return c.awaitReply(ctx, until, id, pending)
+	return c.awaitReply(ctx, until, answered, id, pending)
 }
 
 // errorOf converts a handler's error for the wire. An error without a code becomes

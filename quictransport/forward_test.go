@@ -190,7 +190,8 @@ func TestForwardBodies(t *testing.T) {
 	})
 }
 
-// The number of requests served for one peer is bounded, whatever the peer's own limit is.
+// The number of requests served for one peer is bounded by twice the limit, whatever the peer's own
+// limit is.
 func TestServingIsBounded(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, func(c *Config) { c.Limits.Forwards = 3 })
@@ -215,8 +216,8 @@ func TestServingIsBounded(t *testing.T) {
 		}
 
 		wg.Wait()
-		if maxSeen.Load() != 3 || overloaded.Load() != 7 {
-			t.Fatalf("%d served at a time, %d refused; want 3 and 7", maxSeen.Load(), overloaded.Load())
+		if maxSeen.Load() != 6 || overloaded.Load() != 4 {
+			t.Fatalf("%d served at a time, %d refused; want 6 and 4", maxSeen.Load(), overloaded.Load())
 		}
 	})
 }
@@ -244,14 +245,14 @@ func TestForwardBytesAreBounded(t *testing.T) {
 			}
 		}
 		var wg sync.WaitGroup
-		for range 5 {
-			wg.Go(func() { ask(a, 2) }) // refused by the server
-			wg.Go(func() { ask(b, 1) }) // refused before they leave
+		for range 6 {
+			wg.Go(func() { ask(a, 2) }) // the server takes five, which is twice its limit
+			wg.Go(func() { ask(b, 1) }) // four are refused before they leave
 		}
 
 		wg.Wait()
-		if overloaded.Load() != 6 || other.Load() != 4 {
-			t.Fatalf("%d overloaded, %d taken; want 6 and 4", overloaded.Load(), other.Load())
+		if overloaded.Load() != 5 || other.Load() != 7 {
+			t.Fatalf("%d overloaded, %d taken; want 5 and 7", overloaded.Load(), other.Load())
 		}
 	})
 }

@@ -140,7 +140,8 @@ type Limits struct {
 	// that is sent alone needs only to begin below the bound. Default 8 MiB.
 	LaneBytes int
 	// Forwards bounds the forwarded requests that await a reply from one peer, and separately those
-	// from that peer that are being served. Default 4096.
+	// whose callers have left with an early answer. Twice as many requests from that peer may be
+	// served at a time. Default 4096.
 	Forwards int
 	// ForwardBytes bounds the total size of the requests that Forwards counts. Default 8 MiB.
 	ForwardBytes int

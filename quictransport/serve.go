@@ -108,8 +108,9 @@ func (c *conn) serve(item framing.Item, lane uint8) error {
 	req := &inboundRequest{c: c, id: item.ID, bytes: len(item.Body), lane: lane}
 	set.mu.Lock()
 	_, duplicate := set.serving[item.ID]
-	full := len(set.serving) >= limits.Forwards ||
-		exceedsLimit(set.servingBytes, req.bytes, limits.ForwardBytes)
+	// The peer may have as many requests again that it has left (unawaited.go).
+	full := len(set.serving) >= 2*limits.Forwards ||
+		exceedsLimit(set.servingBytes, req.bytes, 2*limits.ForwardBytes)
 	if !duplicate && !full {
 		set.serving[item.ID] = req
 		set.servingBytes += req.bytes

@@ -44,7 +44,7 @@ func TestStartedRequestsEnd(t *testing.T) {
 		ends := func(how string, until context.Context, end func()) {
 			failed := make(chan error, 1)
 			go func() {
-				_, err := a.ForwardUntil(t.Context(), until, 2, []byte("x"))
+				_, err := a.ForwardUntil(t.Context(), until, nil, 2, []byte("x"))
 				failed <- err
 			}()
 			time.Sleep(time.Second)

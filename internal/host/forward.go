@@ -104,15 +104,20 @@ func (out outbound) OtherMembers(id GroupID) []NodeID {
 }
 
 func (out outbound) Forward(ctx context.Context, to NodeID, request []byte) ([]byte, error) {
-	return out.ForwardUntil(ctx, context.Background(), to, request)
+	return out.ForwardUntil(ctx, context.Background(), nil, to, request)
 }
 
-// ForwardUntil forwards a request. It stops waiting for the answer when either ctx or until ends.
-func (out outbound) ForwardUntil(ctx, until context.Context, to NodeID, request []byte) ([]byte, error) {
+// ForwardUntil forwards a request, and stops waiting for the reply as the transport's method does.
+func (out outbound) ForwardUntil(
+	ctx, until context.Context,
+	answered <-chan struct{},
+	to NodeID,
+	request []byte,
+) ([]byte, error) {
 	if err := out.host.awaitRightToForward(ctx, until, request); err != nil {
 		return nil, err
 	}
-	reply, err := out.Transport.ForwardUntil(ctx, until, to, request)
+	reply, err := out.Transport.ForwardUntil(ctx, until, answered, to, request)
 	if peerrpc.IsTicket(reply) {
 		ctx, cancel := context.WithCancelCause(ctx)
 		defer cancel(nil)

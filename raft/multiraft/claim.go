@@ -6,6 +6,7 @@ import (
 
 	"flotilla/internal/util/budget"
 	"flotilla/internal/util/byteio"
+	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
 
@@ -34,6 +35,9 @@ type claim struct {
 	// withdrawn says that the leader has committed its promise never to append the command from now
 	// on. Only the request uses it.
 	withdrawn bool
+	// answered gets a signal once result is set, if the command's entry was offered
+	// (earlyanswer.go). It is nil if the id is remote.
+	answered chan struct{}
 
 	// The applier writes the remaining fields, under the lock of claims.
 	applied bool
@@ -64,6 +68,9 @@ type claims struct {
 	mu   sync.Mutex
 	open map[uint64]*claim
 	kept keptResults
+
+	// signals holds the empty channels of closed claims, so that a command allocates none.
+	signals sync.Pool
 }
 
 // init prepares s, with a random number from which it takes the first id.
@@ -71,6 +78,7 @@ func (s *claims) init(random uint64) {
 	s.firstID = 1 + random>>2
 	s.kept.byGroup = map[*group]*resultList{}
 	s.open = map[uint64]*claim{}
+	s.signals.New = func() any { return make(chan struct{}, 1) }
 }
 
 // isOwn reports whether this process has issued id.
@@ -81,7 +89,7 @@ func (s *claims) newID() uint64 { return s.firstID + s.issued.Add(1) - 1 }
 // add opens a claim for a command that is about to be sent to the leader of g in term.
 func (s *claims) add(g *group, term wire.Term, memory *budget.Reservation) *claim {
 	id := s.newID()
-	c := &claim{id: id, term: term, g: g, memory: memory}
+	c := &claim{id: id, term: term, g: g, memory: memory, answered: s.signals.Get().(chan struct{})}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.open[id] = c
@@ -95,6 +103,12 @@ func (s *claims) remove(c *claim) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.open, c.id)
+	select {
+	case <-c.answered:
+	default:
+	}
+	s.signals.Put(c.answered)
+	c.answered = nil
 }
 
 // ownCommand says that the command at a position of an applyBatch has an id of this process, or a
@@ -129,6 +143,9 @@ func (s *claims) deliver(g *group, batch *applyBatch, results [][]byte) {
 		s.mu.Lock()
 		c.applied = true
 		c.result = result
+		if uint64(command.Index) <= g.offered.Load() {
+			syncutil.Notify(c.answered)
+		}
 		s.mu.Unlock()
 	}
 }

@@ -75,6 +75,9 @@ type Config struct {
 	// MayRefer says whether the next snapshot of a group with GroupConfig.Referable may refer to
 	// the machine's file instead of copying it. It must not block. Nil allows it for no group.
 	MayRefer func(wire.GroupID) bool
+	// MayOffer reports whether all nodes understand offers, by which a follower commits a command
+	// that it has forwarded without waiting for the leader. It must not block. Nil allows none.
+	MayOffer func() bool
 	// HoldsElections reports whether the node's replicas must not stand for election yet. Even a
 	// group's only voter then stays without a leader. It is asked at each tick of a replica, and
 	// must not block. Once it has returned false, it must not return true again. It may be nil.

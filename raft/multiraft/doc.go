@@ -58,6 +58,7 @@
 //	failover.go         what may follow a failed attempt; the stages that both cases go through
 //	reign.go            how long proposals wait for a leader that was replaced
 //	claim.go            finding the outcome of a forwarded command in this node's log
+//	earlyanswer.go      a forwarded command that is answered before the leader's reply
 //	remote.go           a proposal at a node without a replica, and a member's answers to it
 //	remotegroup.go      the leaders that such a node remembers and watches
 //	keptresults.go      the latest results, which a replica keeps for such nodes

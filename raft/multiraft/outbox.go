@@ -138,7 +138,7 @@ func (w *worker) reportUnreachable(peer wire.NodeID, unsent []wire.Message) {
 // After a commit, a leader sends each follower an empty append with the new commit index. In a busy
 // group these are a third of all messages, although the next append carries the commit index too.
 // So a busy worker lets empty appends linger in its outbox, and drops one if a later append for the
-// same follower comes in time.
+// same follower comes in time. An append with an offer does not linger, since a client awaits it.
 //
 // Redundant heartbeats linger in the same way. A round of heartbeats that confirms reads needs
 // answers from only a majority, so the heartbeats to the slower followers are redundant.
@@ -196,7 +196,7 @@ func (c *lingerClock) shouldLinger(m *wire.Message, redundant bool) bool {
 	case redundant:
 		c.redundantHeartbeats++
 		lingers = c.busyWithReads
-	case m.Type == wire.MsgAppend && len(m.Entries) == 0:
+	case m.Type == wire.MsgAppend && len(m.Entries) == 0 && m.Offer() == 0:
 		c.seen++
 		lingers = c.seen > promptPerTick
 	}

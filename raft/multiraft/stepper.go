@@ -145,8 +145,18 @@ func (s *Stepper) Writing() []wire.LogUpdate {
 }
 
 // Apply runs the state machine of the next group that has work for it. It returns false if there is
-// no such group.
-func (s *Stepper) Apply() bool { return s.e.appliers.runNext(&s.applier) }
+// no such group. Calls whose forwarded commands it has applied may end before their replies.
+func (s *Stepper) Apply() bool {
+	hasRun := s.e.appliers.runNext(&s.applier)
+	// A callback may change s.calls, so each search begins anew.
+	for {
+		i := slices.IndexFunc(s.calls, (*Call).isAnswered)
+		if i < 0 {
+			return hasRun
+		}
+		s.calls[i].takeEarlyAnswer()
+	}
+}
 
 // Save writes or removes the next snapshot. It returns false if there is nothing to do.
 func (s *Stepper) Save() bool { return s.e.remover.run() || s.e.saver.run() }
@@ -316,6 +326,16 @@ func (c *Call) forward() {
 			c.proceed()
 		}
 	})
+}
+
+func (c *Call) isAnswered() bool { return c.sent != nil && len(c.r.earlyAnswer()) > 0 }
+
+// takeEarlyAnswer ends c with the result from this node's machine. As with a Transport, the request
+// goes on at the other node, and its reply is dropped.
+func (c *Call) takeEarlyAnswer() {
+	c.stopWaiting()
+	c.r.handleReply(c.r.claim.result, nil)
+	c.proceed()
 }
 
 // stopWaiting forgets the request to another node, and gives back what beginForward has reserved.

@@ -355,6 +355,7 @@ func (w *worker) proposeEntry(g *group, props []*proposal) {
 		index, term, err = g.core.Propose(data)
 		if err == nil {
 			g.countWork(len(props), len(data))
+			w.offerIfAwaited(g, props)
 		}
 	}
 	if err != nil {
@@ -445,6 +446,7 @@ func (w *worker) distributeReady(g *group, rd *raft.Ready) {
 		w.batch.add(g, rd)
 	}
 	if len(rd.Committed) > 0 {
+		g.offered.Store(uint64(g.core.Offered()))
 		w.toApply = append(w.toApply, applyJob{g: g, entries: slices.Clone(rd.Committed)})
 	}
 

@@ -58,7 +58,10 @@ func (r *request) waitForPeer(ctx context.Context) {
 	if r.member != nil && r.stage != attempting {
 		ctx = pipeline.With(ctx, nil) // a question is no part of the pipeline
 	}
-	result, err := r.e.forward(ctx, r.until, r.forwardTo, req)
+	result, err := r.e.forwardUnless(ctx, r.until, r.earlyAnswer(), r.forwardTo, req)
+	if err == wire.ErrAnswered {
+		result, err = r.claim.result, nil
+	}
 	if err != nil && ctx.Err() != nil {
 		r.abandonForward(toWireError(r.group, err, wire.CodeInternal), context.Cause(ctx))
 		return

@@ -176,6 +176,9 @@ var (
 	// outcome, and the store refuses all further ones. Despite its name, it is unrelated to the
 	// fence that refuses messages with an outdated epoch.
 	ErrFenced = errors.New("log store fenced after a failed commit")
+	// ErrAnswered means that the sender of a forwarded command has stopped waiting for the reply,
+	// because it has the result already.
+	ErrAnswered = errors.New("the result has come before the reply")
 	// ErrNoSpace means that a commit was refused because the disk is nearly full. Nothing was
 	// written and reads still work. The same batch can be retried when there is space. State
 	// machines return it with the same meaning.

@@ -26,8 +26,9 @@
 //     peer), conn.go, join.go (new nodes).
 //   - Checking a peer: ban.go (removed or shut out), generation.go (its data directory), starts.go
 //     (reverted or cloned directories), fence.go (epochs).
-//   - Lanes: control.go, appends.go, forward.go and serve.go (the two ends of a request), unawaited.go,
-//     snapshot.go, receive.go, write.go, lane.go (small or bulk), appendorder.go, sentexpiry.go.
+//   - Lanes: control.go, appends.go, forward.go and serve.go (the two ends of a request),
+//     unawaited.go, snapshot.go, receive.go, write.go, lane.go (small or bulk), appendorder.go,
+//     sentexpiry.go.
 //   - Liveness: clock.go, heartbeat.go (the peer's own interval), progress.go (receipts),
 //     deadpeer.go (closed ports), tail.go (fast loss recovery), pathtest.go (why a dial fails).
 //   - Broken paths: detour.go, and the package internal/detour.

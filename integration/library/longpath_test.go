@@ -71,7 +71,7 @@ func TestManyClientsWaitNoMoreRoundTripsThanOne(t *testing.T) {
 			roundTrips float64
 		}{
 			{"write at the leader", func() error { return write(leader) }, 1},
-			{"write at a follower", func() error { return write(follower) }, 2},
+			{"write at a follower", func() error { return write(follower) }, 1},
 			{"read at the leader", func() error { return read(leader) }, 1},
 			{"read at a follower", func() error { return read(follower) }, 1},
 		} {

@@ -30,10 +30,16 @@ func (p *proposal) isClaimed() bool { return p.isTagged() && !isRemoteID(p.tag.i
 func (e *Engine) mayOffer() bool { return e.cfg.MayOffer != nil && e.cfg.MayOffer() }
 
 // earlyAnswer returns a channel that gets a signal when r, which is being forwarded, need not wait
-// for the reply any longer. r.claim.result is then its result. The channel may be nil.
+// for the reply any longer. The channel may be nil.
 func (r *request) earlyAnswer() <-chan struct{} {
 	if r.stage != attempting || r.claim == nil {
 		return nil
 	}
 	return r.claim.answered
+}
+
+// handleEarlyAnswer ends r with the result from this node's machine, after that signal.
+func (r *request) handleEarlyAnswer() {
+	r.e.stats.earlyAnswers.Add(1)
+	r.handleReply(r.claim.result, nil)
 }

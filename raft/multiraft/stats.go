@@ -33,6 +33,7 @@ type counters struct {
 	commitTimes                          latency.Histogram
 	commandsApplied, applied             atomic.Uint64
 	reads, readRetries, forwarded        atomic.Uint64
+	earlyAnswers                         atomic.Uint64
 	stepErrors, changeErrors, promotions atomic.Uint64
 	quarantined, stalls                  atomic.Uint64
 	errors                               [numErrorCounters]atomic.Uint64
@@ -83,6 +84,9 @@ type Stats struct {
 	// the requests for a read index that were refused and made again. Forwarded counts the requests
 	// that were sent on to other nodes.
 	CommandsApplied, Applied, Reads, ReadRetries, Forwarded uint64
+	// EarlyAnswers counts the forwarded commands that this node has answered from its own machine,
+	// before the leader's reply.
+	EarlyAnswers uint64
 	// Work measures the requests of all groups but group 0. A large request counts as several. It
 	// is the sum of all that Engine.TakeWork has returned.
 	Work uint64
@@ -167,6 +171,7 @@ func (e *Engine) Stats() Stats {
 		Reads:              c.reads.Load(),
 		ReadRetries:        c.readRetries.Load(),
 		Forwarded:          c.forwarded.Load(),
+		EarlyAnswers:       c.earlyAnswers.Load(),
 		StepErrors:         c.stepErrors.Load(),
 		ChangeErrors:       c.changeErrors.Load(),
 		Promotions:         c.promotions.Load(),

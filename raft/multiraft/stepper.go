@@ -334,7 +334,7 @@ func (c *Call) isAnswered() bool { return c.sent != nil && len(c.r.earlyAnswer()
 // goes on at the other node, and its reply is dropped.
 func (c *Call) takeEarlyAnswer() {
 	c.stopWaiting()
-	c.r.handleReply(c.r.claim.result, nil)
+	c.r.handleEarlyAnswer()
 	c.proceed()
 }
 

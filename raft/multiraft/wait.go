@@ -60,7 +60,8 @@ func (r *request) waitForPeer(ctx context.Context) {
 	}
 	result, err := r.e.forwardUnless(ctx, r.until, r.earlyAnswer(), r.forwardTo, req)
 	if err == wire.ErrAnswered {
-		result, err = r.claim.result, nil
+		r.handleEarlyAnswer()
+		return
 	}
 	if err != nil && ctx.Err() != nil {
 		r.abandonForward(toWireError(r.group, err, wire.CodeInternal), context.Cause(ctx))

@@ -277,6 +277,8 @@ func sendEngine(s *multiraft.Stats, ch chan<- prometheus.Metric, gauge, count se
 	count("work_total", "Commands appended here as the leader, and linearizable reads answered here; large ones count as several. It rises every ten seconds.",
 		float64(s.Work))
 	count("applied_commands_total", "Commands applied by the replicas here.", float64(s.CommandsApplied))
+	count("early_answers_total", "Forwarded writes that this node has answered without waiting for the leader's reply.",
+		float64(s.EarlyAnswers))
 	count("snapshot_made_total", "Snapshots made here.", float64(s.SnapshotsMade))
 	count("snapshot_failed_total", "Snapshots that could not be made here.", float64(s.SnapshotsFailed))
 	count("snapshot_installed_total", "Snapshots installed.", float64(s.SnapshotsInstalled))

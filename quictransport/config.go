@@ -68,6 +68,10 @@ type Config struct {
 	// it returns. It must return soon after ctx ends, which happens when the connection or the
 	// transport closes. If nil, snapshots are refused.
 	Snapshot func(ctx context.Context, from wire.NodeID, s *Stream)
+	// Unread is given each reply whose caller has stopped waiting, in case the peer keeps something
+	// for that caller. It must not block. If it returns a function, that runs in its own goroutine,
+	// and must return soon after ctx ends. May be nil.
+	Unread func(from wire.NodeID, reply []byte) (release func(ctx context.Context))
 	// Generations returns the generation that the cluster's catalog has registered for a node, or 0
 	// if there is none. A peer with a different generation is refused. It must not block. If nil,
 	// generations are not checked.

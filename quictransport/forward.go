@@ -190,7 +190,7 @@ func (c *conn) removeCall(id uint64) (*call, bool) {
 	return pending, ok
 }
 
-// complete hands a result to the caller of request id. It drops the result if the caller has
+// complete hands a result to the caller of request id, or to Config.Unread if the caller has
 // stopped waiting.
 func (c *conn) complete(id uint64, r result) {
 	c.forward.mu.Lock()
@@ -198,9 +198,11 @@ func (c *conn) complete(id uint64, r result) {
 	c.forward.mu.Unlock()
 	switch {
 	case !ok:
+		c.releaseUnread(r.reply)
 	case pending.leftAt != never:
 		pending.leftAt = never
 		c.forward.freeCalls.Put(pending)
+		c.releaseUnread(r.reply)
 	default:
 		// Tell the writer that this caller may soon send another request.
 		c.forward.coalescer.Expect(1)

@@ -22,6 +22,16 @@ func (c *conn) leave(id uint64) bool {
 	return true
 }
 
+// releaseUnread lets the peer free what it keeps for the caller of reply, who has gone.
+func (c *conn) releaseUnread(reply []byte) {
+	if c.t.cfg.Unread == nil {
+		return
+	}
+	if release := c.t.cfg.Unread(c.peer, reply); release != nil {
+		c.wg.Go(func() { release(c.ctx) })
+	}
+}
+
 // expireUnawaited forgets the unawaited calls that the peer must have ended by now. Their replies
 // are lost, and no caller's deadline would ever remove them.
 func (c *conn) expireUnawaited(now clock) {

@@ -96,3 +96,27 @@ func TestUnawaitedCallsExpire(t *testing.T) {
 		}
 	})
 }
+
+// The peer may keep a large result until its caller fetches it. A caller that has left never does.
+func TestUnreadReplyIsReleased(t *testing.T) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
+		released := make(chan string, 2)
+		unread := func(_ wire.NodeID, reply []byte) func(context.Context) {
+			return func(context.Context) { released <- string(reply) }
+		}
+		a, b := w.node(1, func(c *Config) { c.Unread = unread }), w.node(2, nil)
+		connectAll(t, a, b)
+		close(holdRequests(b))
+		if _, err := a.Forward(t.Context(), 2, []byte("read")); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := forwardAnswered(t.Context(), a, []byte("unread")); err != wire.ErrAnswered {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		synctest.Wait()
+		if len(released) != 1 || <-released != "unread" {
+			t.Error("want the unread reply released, and no other")
+		}
+	})
+}

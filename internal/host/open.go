@@ -220,6 +220,7 @@ func (h *Host) openTransport(ctx context.Context) (err error) {
 			defer h.guard.Recover(guard.NoGroup, "receiving a snapshot", nil)
 			h.courier.Serve(ctx, from, s)
 		},
+		Unread: func(from NodeID, reply []byte) func(context.Context) { return h.calls.Unread(from, reply) },
 		// A silent peer is disconnected after one election timeout. An attempt to dial it gets 70%
 		// of that time, so that it ends well before the next election would be due.
 		Limits: quictransport.Limits{

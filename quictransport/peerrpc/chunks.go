@@ -197,8 +197,7 @@ func (x *Exchange) reserveReply(ctx context.Context, at wire.NodeID, number uint
 	waiting, cancel := context.WithTimeout(ctx, parkedTTL/2)
 	defer cancel()
 	if err := reservation.Take(waiting, int64(size)); err != nil {
-		// Fetch the last byte, which makes the peer drop the reply before its timer does.
-		_, _ = x.fetchChunk(ctx, at, chunkRequest(number, size-1), 1)
+		x.dropParked(ctx, at, number, size)
 		return nil, &wire.Error{
 			Code:   wire.CodeUnknownOutcome,
 			Detail: "done, but there is no memory for the reply",
@@ -206,6 +205,29 @@ func (x *Exchange) reserveReply(ctx context.Context, at wire.NodeID, number uint
 		}
 	}
 	return make([]byte, 0, size), nil
+}
+
+// Unread takes a reply that nobody is going to read. If that is a ticket, it returns a function
+// that makes the node at drop the parked reply, and otherwise nil.
+func (x *Exchange) Unread(at wire.NodeID, reply []byte) (release func(context.Context)) {
+	if !IsTicket(reply) {
+		return nil
+	}
+	number, size, err := readPair(reply[1:])
+	if err != nil {
+		return nil
+	}
+	return func(ctx context.Context) {
+		ctx, cancel := context.WithTimeout(ctx, parkedTTL)
+		defer cancel()
+		x.dropParked(ctx, at, number, size)
+	}
+}
+
+// dropParked fetches the last byte of a parked reply, which makes the node at drop it. If that
+// fails, the reply expires.
+func (x *Exchange) dropParked(ctx context.Context, at wire.NodeID, number uint64, size int) {
+	_, _ = x.fetchChunk(ctx, at, chunkRequest(number, max(size-1, 0)), 1)
 }
 
 // replyLost returns the error for a request that was carried out, but whose reply could not be

@@ -79,6 +79,20 @@ func TestParkedReplyExpires(t *testing.T) {
 	})
 }
 
+func TestUnreadReplyIsDropped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		caller, server := pair(t)
+		if caller.Unread(2, []byte("no ticket")) != nil {
+			t.Error("a plain reply needs a release")
+		}
+		ticket, _ := server.Park(1, make([]byte, 3*chunkBytes))
+		caller.Unread(2, ticket)(t.Context())
+		if server.parked.bytes != 0 {
+			t.Errorf("%d bytes stay parked", server.parked.bytes)
+		}
+	})
+}
+
 const storedCall = "\x93\xcf\x7f\xff\xff\xff\xff\xff\xff\xff\x02\xc4\x0a\x92\xa4echo\xc4\x02hi"
 
 func TestStoredCall(t *testing.T) {

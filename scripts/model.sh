@@ -104,6 +104,17 @@ if [ "$mode" = --bite ]; then
 	run readindex NoStaleRead BUG_RESCUE_BY_MAJORITY
 	run readindex NoStaleRead BUG_JOINS_SENT_REQUEST
 	run readindex NoStaleRead BUG_COUNTS_FOR_OTHERS
+	run offer NoStaleRead BUG_READ_OMITS_OFFER
+	run offer NothingLost BUG_OFFER_BEFORE_SYNC
+	run offer Agreement BUG_OFFER_BEFORE_SYNC ONLY_AGREEMENT
+	run offer NothingLost BUG_COMMIT_BEFORE_SYNC
+	run offer NothingLost BUG_OLDER_TERM TERMS=3 NO_CRASHES
+	run offer NothingLost BUG_ACROSS_CHANGE PROMOTE TERMS=1 NO_CRASHES
+	run offer NothingLost BUG_ACROSS_CHANGE REPLACE TERMS=1 NO_CRASHES
+	run offer NothingLost BUG_ANY_QUORUM PROMOTE TERMS=1 NO_CRASHES
+	run offer NothingLost BUG_OFFER_TO_LEARNER PROMOTE TERMS=1 NO_CRASHES
+	run offer NothingLost BUG_OFFER_OUTLIVES_TERM
+	run offer NothingLost BUG_READ_INDEX_COMMITS
 	run switch OneWriter BUG_ONE_ID
 	run switch OneWriter BUG_DISARM_UNKNOWN
 	run switch OneWriter BUG_ANY_ATTEMPT
@@ -119,6 +130,7 @@ if [ "$mode" = --bite ]; then
 	run outcome AtMostOnce BUG_NO_WITHDRAWAL
 	run outcome TrueAnswer BUG_FORGETS_WITHDRAWAL
 	run outcome AtMostOnce BUG_JUDGES_EARLY
+	run outcome TrueAnswer BUG_ANSWERS_UNCOMMITTED
 	run outcome AtMostOnce REMOTE BUG_INCOMPLETE_LIST
 	run outcome AtMostOnce REMOTE BUG_SNAPSHOT_IGNORED
 	run outcome AtMostOnce REMOTE BUG_NO_WITHDRAWAL
@@ -147,6 +159,12 @@ else
 	run generation OneLeaderPerTerm LIMIT_CLONE TERMS=2
 	run anew PASS "ENTRIES=${ANEW_ENTRIES:-5}" # five million states; the gate takes 4
 	run readindex PASS
+	run offer PASS TERMS=3
+	run offer PASS REMOVE
+	run offer PASS PROMOTE TERMS=1
+	run offer PASS PROMOTE NO_CRASHES
+	run offer PASS REPLACE TERMS=1 ENTRIES=3 NO_CRASHES
+	run offer PASS REPLACE NO_CRASHES
 	run switch PASS EARLY_DISARM
 	run switch PASS LATE_DISARM
 	run switch OneWriter LIMIT_DISARM

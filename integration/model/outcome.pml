@@ -10,6 +10,9 @@
  * that led before, so a request or a withdrawal may reach the leader of any later term. It may also be lost, and so may its answer. The
  * origin may take an answer for lost at any moment. It applies entries late, or jumps over them with a snapshot.
  *
+ * The origin may also answer as soon as it has applied the command, without the leader's reply (earlyanswer.go). So committed here means
+ * committed by any replica. offer.pml shows that a new leader keeps such an entry, and that a read index covers it.
+ *
  * With REMOTE the origin has no replica, and a member adopts its claim (remote.go, keptresults.go). The tag then comes with a floor, any
  * index that is committed. The member has only the results behind resultsFrom, and may drop the oldest at any moment. The origin may turn
  * to another member at any moment, which has applied any part of the log.
@@ -166,6 +169,12 @@ end:	do
 		:: stage == attempting && refused -> closeClaim(proposing)
 		:: stage == attempting && refused -> closeClaim(failed)
 		:: stage == attempting -> catchUp()
+#ifndef REMOTE
+		:: stage == attempting && found != 0 -> judge() /* request.handleEarlyAnswer */
+#endif
+#ifdef BUG_ANSWERS_UNCOMMITTED
+		:: stage == attempting && idAt[last] == id -> found = last; judge()
+#endif
 		:: stage == catchingUp && applied >= readIndex -> judge()
 		:: stage == withdrawing -> promiseAt = 0; catchUp()
 		:: stage == withdrawing && promiseAt != 0 && promiseAt <= commit -> promised = true; promiseAt = 0;

@@ -15,6 +15,15 @@ func TestCheckersFindViolations(t *testing.T) {
 	all := history(start(1), start(2), start(3), start(4))
 	without1 := wire.Membership{Voters: []wire.NodeID{2, 3}}
 	demotedAsks := history(hasMembers(1, without1), sends(wire.Message{Type: wire.MsgVote, From: 1, To: 2, Term: 1}))
+	fiveVoters := wire.Membership{Voters: []wire.NodeID{1, 2, 3, 4, 5}}
+	// In oneOnDisk, 1 leads and has an entry on its disk. In changeOnTwo, 1 and 2 have a change
+	// and an entry behind it.
+	oneOnDisk := history(all, elected(1, 1), stored(1, entries(1, 1)))
+	changeOnTwo := history(all, elected(1, 1))
+	for _, n := range []wire.NodeID{1, 2} {
+		changeOnTwo = history(changeOnTwo, stored(n, change(1, 1)), stored(n, entries(2, 1)))
+	}
+	changeCommitted := history(changeOnTwo, state(1, raft.Leader, 1, 1))
 	cases := []struct {
 		name      string
 		checker   string
@@ -336,6 +345,91 @@ func TestCheckersFindViolations(t *testing.T) {
 			),
 			history(all, stored(1, entries(1, 1)), elected(1, 2), state(1, raft.Leader, 2, 1)),
 			"entry 1 of term 1 by counting",
+		},
+		{
+			"offer before the leader's sync", "I23 legal offer",
+			history(oneOnDisk, offers(2, 1, 1)),
+			history(all, elected(1, 1), writes(1, entries(1, 1)), offers(2, 1, 1)), "not on its disk",
+		},
+		{
+			"offer of an entry that replaces one on the disk", "I23 legal offer",
+			history(oneOnDisk, elected(1, 2), stored(1, entries(1, 2)), offers(2, 2, 1)),
+			history(oneOnDisk, elected(1, 2), writes(1, entries(1, 2)), offers(2, 2, 1)), "not on its disk",
+		},
+		{
+			"offer that covers an entry of an earlier term", "I23 legal offer",
+			history(oneOnDisk, state(1, raft.Leader, 2, 1), stored(1, entries(2, 2)), offers(2, 2, 2)),
+			history(oneOnDisk, state(1, raft.Leader, 2, 0), stored(1, entries(2, 2)), offers(2, 2, 2)),
+			"entry 1 of term 1 in term 2",
+		},
+		{
+			"offer behind a change", "I23 legal offer",
+			history(changeCommitted, hasMembers(1, since(1, initial)), offers(2, 1, 2)),
+			history(changeCommitted, offers(2, 1, 2)), "change 1 is not in effect",
+		},
+		{
+			"offer to a learner", "I23 legal offer",
+			history(oneOnDisk, offers(3, 1, 1)),
+			history(oneOnDisk, offers(4, 1, 1)), "to 4, and the two are no quorum",
+		},
+		{
+			"offer among five voters", "I23 legal offer",
+			history(oneOnDisk, offers(2, 1, 1)),
+			history(oneOnDisk, hasMembers(1, fiveVoters), offers(2, 1, 1)), "no quorum of voters [1 2 3 4 5]",
+		},
+		{
+			"offer to the incoming half", "I23 legal offer",
+			history(oneOnDisk, hasMembers(1, wire.Membership{Voters: joint.Voters}), offers(4, 1, 1)),
+			history(oneOnDisk, hasMembers(1, joint), offers(4, 1, 1)), "no quorum of voters [1 4] outgoing",
+		},
+		{
+			"follower commits what the leader is still writing", "I23 commit at a follower",
+			history(oneOnDisk, stored(2, entries(1, 1)), state(2, raft.Follower, 1, 1)),
+			history(all, writes(1, entries(1, 1)), stored(2, entries(1, 1)), state(2, raft.Follower, 1, 1)),
+			"on 1 disk of voters",
+		},
+		{
+			"follower commits what it is still writing", "I23 commit at a follower",
+			history(oneOnDisk, state(1, raft.Leader, 1, 1), writes(2, entries(1, 1)), state(2, raft.Follower, 1, 1)),
+			history(oneOnDisk, stored(3, entries(1, 1)), writes(2, entries(1, 1)), state(2, raft.Follower, 1, 1)),
+			"not on its disk",
+		},
+		{
+			"follower commits alone, under a leader that is not made up", "I23 commit at a follower",
+			history(all, elected(1, 1), stored(2, entries(1, 1)), follows(2, 3, 1, 1)),
+			history(all, elected(1, 1), stored(2, entries(1, 1)), follows(2, 1, 1, 1)), "on 1 disk of voters",
+		},
+		{
+			"learner commits by its own disk", "I23 commit at a follower",
+			history(oneOnDisk, stored(3, entries(1, 1)), state(3, raft.Follower, 1, 1)),
+			history(oneOnDisk, stored(4, entries(1, 1)), state(4, raft.Follower, 1, 1)), "on 1 disk of voters",
+		},
+		{
+			"follower commits an entry of an earlier term", "I23 commit at a follower",
+			history(oneOnDisk, stored(2, entries(1, 1)), state(2, raft.Follower, 1, 1)),
+			history(oneOnDisk, stored(2, entries(1, 1)), state(2, raft.Follower, 2, 1)), "of term 1, in term 2",
+		},
+		{
+			"follower commits a change", "I23 commit at a follower",
+			history(changeCommitted, state(2, raft.Follower, 1, 1)),
+			history(changeOnTwo, state(2, raft.Follower, 1, 1)), "change 1 is in effect nowhere",
+		},
+		{
+			"follower commits by its own outdated membership", "I23 commit at a follower",
+			history(changeCommitted, hasMembers(1, since(1, initial)), state(2, raft.Follower, 1, 2)),
+			history(changeCommitted, hasMembers(1, since(1, fiveVoters)), state(2, raft.Follower, 1, 2)),
+			"on 2 disks of voters [1 2 3 4 5]",
+		},
+		{
+			"read without what only a follower has committed", "I14 linearizable read",
+			history(oneOnDisk, stored(2, entries(1, 1)), state(2, raft.Follower, 1, 1), readRequested(1, 7), readDone(1, 7, 1)),
+			history(oneOnDisk, stored(2, entries(1, 1)), state(2, raft.Follower, 1, 1), readRequested(1, 7), readDone(1, 7, 0)),
+			"1 was committed when it was asked",
+		},
+		{
+			"read of what is only offered", "I14 linearizable read",
+			history(oneOnDisk, offers(2, 1, 1), readRequested(1, 7), state(1, raft.Leader, 1, 1), readDone(1, 7, 1)),
+			history(oneOnDisk, offers(2, 1, 1), readRequested(1, 7), readDone(1, 7, 1)), "only 0 is committed",
 		},
 		{
 			"vote told before it is on disk", "I2 vote durability",

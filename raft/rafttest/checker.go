@@ -34,6 +34,8 @@ func Checkers() []Checker {
 		{"I5 commit monotonic", commitMonotonic},
 		{"I9 commit quorum", commitQuorum},
 		{"I9 commit term", commitTerm},
+		{"I23 legal offer", legalOffer},
+		{"I23 commit at a follower", newFollowerCommit().observe},
 		{"I2 vote durability", voteDurability{}.observe},
 		{"I16 single vote", singleVote{}.observe},
 		{"I8 acknowledgement durability", ackDurability},

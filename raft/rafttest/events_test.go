@@ -154,6 +154,20 @@ func ack(from, to wire.NodeID, term wire.Term, i wire.Index) Event {
 	return sends(wire.Message{Type: wire.MsgAppendReply, From: from, To: to, Term: term, Index: i})
 }
 
+// follows is the state of a follower that knows its leader.
+func follows(n, leader wire.NodeID, term wire.Term, commit wire.Index) Event {
+	e := state(n, raft.Follower, term, commit)
+	e.Leader = leader
+	return e
+}
+
+// offers is an append of node 1 in term with an offer up to i.
+func offers(to wire.NodeID, term wire.Term, i wire.Index) Event {
+	m := wire.Message{Type: wire.MsgAppend, From: 1, To: to, Term: term}
+	m.SetOffer(i)
+	return sends(m)
+}
+
 // elected is a legal election of n with the votes of 1 and 2.
 func elected(n wire.NodeID, term wire.Term) []Event {
 	return history(durable(1, vote(term, n)), durable(2, vote(term, n)), state(n, raft.Leader, term, 0))

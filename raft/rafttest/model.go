@@ -27,6 +27,8 @@ type Model struct {
 	// CommittedIn holds, for each entry of Committed, the term that the first replica was in when
 	// it regarded the entry as committed.
 	CommittedIn []wire.Term
+	// NewlyCommitted is the number of entries that the last EventState has added to Committed.
+	NewlyCommitted int
 
 	// rescues has the survivors of each rescue, by its candidate and its term.
 	rescues map[ballot][]wire.NodeID
@@ -151,7 +153,9 @@ func (m *Model) Observe(e *Event) {
 		r.Now = State{Role: e.Role, Term: e.Term, Leader: e.Leader, Commit: e.Index}
 		r.Membership = e.Membership
 		// Record the entries that this replica is the first to commit.
+		m.NewlyCommitted = 0
 		for i := m.MaxCommit() + 1; i <= min(r.Now.Commit, r.View.Last()); i++ {
+			m.NewlyCommitted++
 			m.Committed = append(m.Committed, r.View.At(i))
 			m.CommittedIn = append(m.CommittedIn, r.Now.Term)
 		}

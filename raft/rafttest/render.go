@@ -137,8 +137,14 @@ func FormatMessage(m *wire.Message) string {
 		fmt.Fprintf(&b, " commit %d", m.Commit)
 	case wire.MsgReadIndexReply:
 		fmt.Fprintf(&b, " index %d", m.Index)
+		if m.Offer() != 0 {
+			fmt.Fprintf(&b, " commit %d", m.Commit)
+		}
 	}
 
+	if offer := offerIn(m); offer != 0 {
+		fmt.Fprintf(&b, " offer %d", offer)
+	}
 	if m.Context != 0 {
 		fmt.Fprintf(&b, " context %d", m.Context)
 	}

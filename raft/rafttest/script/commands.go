@@ -47,6 +47,7 @@ type command struct {
 //	elect N by=(M,...)    runs "gone" and "campaign N", but only N and M exchange votes;
 //	                      what N sends as leader stays in the network
 //	propose N DATA        or: propose N size=BYTES [count=COUNT]
+//	offer N               N is asked to offer the entries that it has now
 //	change N KIND M       KIND is add-learner, promote, remove or demote; several form one set,
 //	                      as in "change N promote 4 remove 2"; an added "if INDEX" names the
 //	                      membership for which the set is meant
@@ -97,6 +98,7 @@ var commands = map[string]command{
 	"lead":        {(*Script).cmdLead, quiet},
 	"elect":       {(*Script).cmdElect, brief},
 	"propose":     {(*Script).cmdPropose, full},
+	"offer":       {onCore((*raft.Core).Offer), full},
 	"change":      {(*Script).cmdChange, full},
 	"read":        {(*Script).cmdRead, full},
 	"transfer":    {(*Script).cmdTransfer, full},

@@ -127,6 +127,16 @@ var situations = map[string]situation{
 	"a follower's read meets earlier ones at a deposed leader": func(e *rafttest.Event, r scene) bool {
 		return arrives(e, wire.MsgReadIndex) && r.isDeposed() && r.s.script.cluster.Status(e.Node).WaitingReads > 0
 	},
+	"a follower is the first to commit": commitsFirst,
+	"a follower is the first to commit, behind a change that it has not applied": func(e *rafttest.Event, r scene) bool {
+		return commitsFirst(e, r) && r.Membership.Index < r.s.replica(e.Leader).Membership.Index
+	},
+	"a follower is the first to commit, after its leader has ceased to lead": func(e *rafttest.Event, r scene) bool {
+		return commitsFirst(e, r) && r.s.ledTerm(e.Leader) != e.Term
+	},
+	"a read index is only offered": delivers(wire.MsgReadIndexReply, func(m *wire.Message) bool {
+		return m.Offer() != 0
+	}),
 	"a message is lost":       is(rafttest.EventDrop),
 	"a message is repeated":   is(rafttest.EventDuplicate),
 	"a snapshot is installed": is(rafttest.EventInstalled),
@@ -140,6 +150,10 @@ const firstRescueTerm = 1 << 20
 
 func wins(e *rafttest.Event, r scene) bool {
 	return e.Kind == rafttest.EventState && e.Role == raft.Leader && r.Was.Role != raft.Leader
+}
+
+func commitsFirst(e *rafttest.Event, r scene) bool {
+	return e.Kind == rafttest.EventState && e.Role == raft.Follower && r.s.script.cluster.Model().NewlyCommitted > 0
 }
 
 // isDeposed reports whether r believes that it leads, while another node leads a later term.

@@ -45,6 +45,9 @@ type schedule struct {
 	// some were.
 	disasterAt  int
 	hadDisaster bool
+	// offers says that leaders are asked for offers. Some schedules have none, like a cluster whose
+	// upgrade is not finalized.
+	offers bool
 	// installing has the nodes that are installing a snapshot.
 	installing map[wire.NodeID]bool
 }
@@ -65,9 +68,12 @@ var actions = []action{
 	{30, false, (*schedule).moveSnapshot},
 	{15, false, (*schedule).recoverLosses},
 
-	{30, true, func(s *schedule) { s.run("propose %d x%d", s.leader(), len(s.lines)) }},
+	{30, true, func(s *schedule) { s.propose(s.leader()) }},
+	{20, true, func(s *schedule) { s.mayOffer(s.leader()) }},
+	{8, true, (*schedule).readBehindOffer},
+	{3, true, (*schedule).offerAcrossChange},
 	{30, true, func(s *schedule) { s.run("read %d %d", oneOf(s, s.node(), s.leader()), len(s.lines)) }},
-	{12, true, (*schedule).changeMembers},
+	{12, true, func(s *schedule) { s.changeMembers(s.leader()) }},
 	{10, true, (*schedule).calmDown},
 	{10, true, (*schedule).elect},
 	{30, true, func(s *schedule) { s.talk(s.leader(), s.node()) }},
@@ -102,6 +108,7 @@ func playSchedule(seed uint64, seen tally) (lines []string, failure string) {
 		oneOf(s, 1, 64, 0), oneOf(s, 1, 0), oneOf(s, 2, 0), oneOf(s, 0, 0, 3))
 	s.nodes = s.script.cluster.Nodes()
 	s.disasterAt = s.IntN(2 * scheduleSteps)
+	s.offers = s.IntN(8) > 0
 
 	for step := 0; step < scheduleSteps && s.failure == ""; step++ {
 		if step == 0 || s.IntN(phaseSteps) == 0 {
@@ -255,6 +262,7 @@ func (s *schedule) elect() {
 				s.collectVotes(candidate)
 			}
 			if s.leads(candidate) {
+				s.mayOffer(candidate)
 				return
 			}
 		}
@@ -299,6 +307,7 @@ func (s *schedule) freezeLeader() {
 	}
 	// These entries are mostly lost, and conflict with those of the next leader.
 	s.run("propose %d size=1 count=%d", leader, oneOf(s, 0, 1, 8))
+	s.mayOffer(leader)
 	s.talk(leader, companion)
 	s.elect()
 }
@@ -340,6 +349,55 @@ func (s *schedule) readAcrossElection() {
 	s.run("deliver to=%d", leader)
 }
 
+// propose gives n a command, for which a follower mostly waits.
+func (s *schedule) propose(n wire.NodeID) {
+	s.run("propose %d x%d", n, len(s.lines))
+	s.mayOffer(n)
+}
+
+// mayOffer mostly asks n for an offer.
+func (s *schedule) mayOffer(n wire.NodeID) {
+	if s.offers && s.IntN(4) > 0 {
+		s.run("offer %d", n)
+	}
+}
+
+// readBehindOffer takes a new entry to one node, whose acknowledgement stays on its way, and then
+// has any node read. Each of the two writes may be left unfinished.
+func (s *schedule) readBehindOffer() {
+	leader, origin, asker := s.leader(), s.node(), s.node()
+	s.propose(leader)
+	s.run("persist %d %d", leader, oneOf(s, 0, 100, 100, 100))
+	s.run("deliver %d->%d", leader, origin)
+	s.run("persist %d %d", origin, oneOf(s, 0, 100, 100, 100))
+
+	s.run("read %d %d", asker, len(s.lines))
+	s.run("deliver %d->%d type=read-index", asker, leader)
+	s.run("deliver from=%d type=heartbeat", leader)
+	s.run("deliver to=%d type=heartbeat-reply", leader)
+	s.run("deliver %d->%d type=read-index-reply", leader, asker)
+}
+
+// offerAcrossChange has an entry follow a change of the membership, and lets the change take effect
+// before that entry is committed. A transfer may keep the leader in a joint configuration, which it
+// would otherwise begin to leave at once.
+func (s *schedule) offerAcrossChange() {
+	leader := s.leader()
+	s.calmDown()
+	s.changeMembers(leader)
+	s.run("deliver from=%d", leader)
+	for _, n := range s.nodes {
+		s.run("persist %d", n)
+	}
+	s.propose(leader)
+	s.run("deliver to=%d", leader)
+	if s.IntN(2) == 0 {
+		s.run("transfer %d %d", leader, s.node())
+	}
+	s.run("apply %d 100", leader)
+	s.talk(leader, s.node())
+}
+
 func (s *schedule) partition() {
 	s.run("heal")
 	for range s.IntN(3) {
@@ -348,8 +406,7 @@ func (s *schedule) partition() {
 }
 
 // changeMembers asks a leader for a set of changes that are mostly legal by its membership.
-func (s *schedule) changeMembers() {
-	leader := s.leader()
+func (s *schedule) changeMembers(leader wire.NodeID) {
 	members := &s.replica(leader).Membership
 	var changes []string
 	for _, i := range s.Perm(len(s.nodes))[:oneOf(s, 1, 1, 2, 3)] {
@@ -510,7 +567,7 @@ func (s *schedule) bringBack(n wire.NodeID) {
 	s.run("heal")
 	for _, i := range s.Perm(len(s.nodes))[:s.IntN(len(s.nodes))] {
 		if first := s.nodes[i]; first != leader {
-			s.run("propose %d x%d", first, len(s.lines))
+			s.propose(first)
 			s.run("read %d %d", first, len(s.lines))
 			s.run("%s %d", oneOf(s, "campaign", "tick"), first)
 			s.talk(first, n)

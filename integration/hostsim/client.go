@@ -539,7 +539,7 @@ func (s *Sim) succeed(t *try) {
 	case r.Status == kv.StatusOK:
 		s.failIf("registers", registers.Wrote(op.key, op.floor, r.Revision))
 		c.finalDone = op.final
-		if chance(s.rng, 200) && !op.final {
+		if !op.final && !s.chaseWrite(t) && chance(s.rng, 200) {
 			s.readOwnWrite(t, r.Revision)
 		}
 	case r.Status == kv.StatusConflict && r.Revision > 0:

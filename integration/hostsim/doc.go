@@ -36,6 +36,8 @@
 //     (link.go).
 //   - A forwarded request loses its connection, and may still reach the engine much later. In most
 //     runs its origin then finds out the outcome (failover.go).
+//   - In most runs followers commit by themselves, in some only from a certain moment on. A client
+//     then gets its answer from the follower, and may read at once at another node (offers.go).
 //
 // Two functions make plans for runs with greater losses. With DrawDisaster, group 0 loses its
 // majority, and package recovery brings it back. With DrawDataDisaster, the same happens to a
@@ -61,6 +63,7 @@
 //	machine.go, state.go, snapshots.go       state machines; their snapshots, kept in snapdisk
 //	link.go, frame.go, forward.go            connections, frames and forwarded requests
 //	proposal.go, failover.go                 the checks of each proposal; tags and late requests
+//	offers.go                                early answers, and the reads that follow a write
 //	courier.go, stream.go                    snapshot transfers
 //	client.go, operator.go                   clients of kv; the operator's commands
 //	keyspace.go, keyclient.go, keywatch.go   a keyspace, its clients and its watchers

@@ -52,6 +52,7 @@ func (p *port) forward(to wire.NodeID, request []byte, done func([]byte, error))
 	}
 	f.proposal, f.term = p.h.taggedProposal(request)
 	if f.proposal != nil {
+		f.proposal.forward = f
 		f.proposal.sentAgain = f.proposal.lostIn != 0
 	}
 	l.forwards = append(l.forwards, f)

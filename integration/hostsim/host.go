@@ -101,6 +101,7 @@ type process struct {
 	adminRequests  []*int
 	turnScheduled  bool // a turn of the engine is in the task queue
 	applyScheduled bool
+	applying       bool // the engine is in Apply
 	saving         bool // a snapshot is being written
 	starting       bool // groups are being opened
 	dying          bool // the power is cut, and the crash is scheduled
@@ -272,6 +273,7 @@ func (s *Sim) engineConfig(h *host, port *port) multiraft.Config {
 		Promote:         s.promote(h),
 		Events:          func(e multiraft.Event) { s.handleEvent(h, e) },
 		Now:             s.clock,
+		MayOffer:        s.mayOffer,
 	}
 	// A run may have one node that does not support the sleep of idle groups.
 	cfg.NoSleep = h.id == s.plan.NoBeacons
@@ -536,7 +538,9 @@ func (s *Sim) finishCommit(h *host) {
 // runApply lets the engine apply committed entries.
 func (s *Sim) runApply(h *host) {
 	h.applyScheduled = false
+	h.applying = true
 	h.stepper.Apply()
+	h.applying = false
 	for g := range h.watchers {
 		// Check the applied index that the group's Watcher reports. The 0 means that no entry is
 		// being applied.

@@ -48,7 +48,7 @@ func (s *Sim) keyspaceRequest(c *client) {
 		}
 		s.scheduleNext(c)
 	}
-	if !h.up || h.paused() || h.forked(keyspaceGroup) {
+	if !h.servesKeyspace() {
 		finish(errDeadline)
 		return
 	}
@@ -59,8 +59,17 @@ func (s *Sim) keyspaceRequest(c *client) {
 		return
 	}
 
-	s.sendKeyspaceCommand(h, s.drawCommand(op), finish)
+	s.sendKeyspaceCommand(h, s.drawCommand(op), func(err error) {
+		if err != nil {
+			finish(err)
+			return
+		}
+		s.chaseKeyspaceWrite(h, finish)
+	})
 }
+
+// servesKeyspace reports whether a client's request would reach the keyspace at h.
+func (h *host) servesKeyspace() bool { return h.up && !h.paused() && !h.forked(keyspaceGroup) }
 
 // sendKeyspaceCommand sends a command to the host h, and calls finish with the result.
 func (s *Sim) sendKeyspaceCommand(h *host, command []byte, finish func(error)) {

@@ -89,6 +89,7 @@ type Plan struct {
 	Snapshots
 	Imports
 	Failover
+	Offers
 
 	sabotage sabotage
 }
@@ -177,6 +178,7 @@ func Draw(seed uint64) Plan {
 	p.drawSleep(r)
 	p.drawKeyspace()
 	p.drawFailover()
+	p.drawOffers()
 	return p
 }
 

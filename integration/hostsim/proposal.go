@@ -20,6 +20,8 @@ type proposal struct {
 	sentAgain bool
 	// remote says that the host has no replica of the group.
 	remote bool
+	// forward is the last request that has carried the command with a tag, or nil.
+	forward *forward
 }
 
 // proposeChecked calls Propose at h, and has the checkers judge the answer before done gets it. All
@@ -40,6 +42,9 @@ func (s *Sim) proposeChecked(
 		if !h.forked(g) && sameHistory() {
 			s.checkAnswer(p, r, err)
 			s.countLostAnswer(p, r, err)
+			if err == nil && h.isAnsweredEarly(p) {
+				s.stats.EarlyAnswers++
+			}
 		}
 		done(r, err)
 	})

@@ -48,6 +48,8 @@ func neverHappened(sum *Stats) (missing []string) {
 		"answer from a member":        sum.RemoteResolved,
 		"second try of an outsider":   sum.RemoteSentAgain,
 		"lost answer not resolved":    sum.Unresolved,
+		"early answer":                sum.EarlyAnswers,
+		"read right behind a write":   sum.Chased,
 		"late request":                sum.LateRequests,
 	} {
 		if times == 0 {

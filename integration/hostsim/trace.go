@@ -124,6 +124,10 @@ type Stats struct {
 	// These count such proposals apart if their node has no replica. RemoteResolved got the result
 	// from a member, and RemoteSentAgain the permission to propose again.
 	RemoteResolved, RemoteSentAgain int
+	// EarlyAnswers counts the proposals that a follower has answered from its own machine, before
+	// the leader's reply. Chased counts the linearizable reads that followed a write at once, at
+	// another node.
+	EarlyAnswers, Chased int
 	// LateRequests counts the requests that reached an engine after their connection had ended.
 	LateRequests int
 	// Followed counts reads of a client's own write at another node, and Changes the changes
@@ -203,6 +207,9 @@ func (s Stats) String() string {
 	fmt.Fprintf(&b, "%d commands applied first; ", s.Applied)
 	fmt.Fprintf(&b, "%d reads (%d answered, %d stale, %d of one's own write elsewhere); %d metadata commands\n",
 		s.Reads, s.ReadsOK, s.Stale, s.Followed, s.Metadata)
+
+	fmt.Fprintf(&b, "%d writes answered before the leader's reply, %d read at once at another node\n",
+		s.EarlyAnswers, s.Chased)
 
 	fmt.Fprintf(&b, "lost answers: %d read from the own log, %d proposed in a later term, %d after a withdrawal, ",
 		s.ResolvedByLog, s.ResolvedByTerm, s.ResolvedByWithdrawal)

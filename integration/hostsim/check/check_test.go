@@ -165,6 +165,10 @@ func durability(t *testing.T) {
 	refusal := sent(wire.Message{Type: wire.MsgAppendReply, To: 2, Term: 1, Index: 5, Reject: true})
 	expectViolation(t, "acknowledged before it is on disk",
 		s{refusal, synced(1, 2, 5), ack}, s{synced(1, 2, 4), ack}, "has 4 on disk")
+	offer := wire.Message{Type: wire.MsgAppend, To: 2, Term: 1}
+	offer.SetOffer(5)
+	expectViolation(t, "offered before it is on disk",
+		s{synced(1, 1, 5), sent(offer)}, s{synced(1, 1, 4), sent(offer)}, "offers group 1 up to 5")
 	vote := sent(wire.Message{Type: wire.MsgVoteReply, To: 2, Term: 3})
 	expectViolation(t, "voted before it is on disk",
 		s{synced(3, 2, 0), vote}, s{synced(2, 2, 0), vote}, "its disk says 2 in term 2")

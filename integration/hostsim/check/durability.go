@@ -6,8 +6,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Durability checks that votes and acknowledged entries are on the sender's disk before the
-// message leaves.
+// Durability checks that votes, and the entries that are acknowledged or offered, are on the
+// sender's disk before the message leaves.
 type Durability struct {
 	nodes [][]onDisk
 }
@@ -42,6 +42,11 @@ func (c *Durability) Sent(m *wire.Message) error {
 		if d := c.of(m.From, m.Group); !m.Reject && m.Index > d.last {
 			return fmt.Errorf("node %d acknowledges group %d up to %d and has %d on disk",
 				m.From, m.Group, m.Index, d.last)
+		}
+	case wire.MsgAppend, wire.MsgReadIndexReply:
+		if d := c.of(m.From, m.Group); m.Offer() > d.last {
+			return fmt.Errorf("node %d offers group %d up to %d and has %d on disk",
+				m.From, m.Group, m.Offer(), d.last)
 		}
 	case wire.MsgVoteReply:
 		d := c.of(m.From, m.Group)

@@ -196,6 +196,11 @@ func (s *schedule) leader() wire.NodeID {
 	return s.oneOf(leaders)
 }
 
+// latestLeader returns the node that leads the highest term, or any node if there is none.
+func (s *schedule) latestLeader() wire.NodeID {
+	return slices.MaxFunc(s.nodes, func(a, b wire.NodeID) int { return cmp.Compare(s.ledTerm(a), s.ledTerm(b)) })
+}
+
 // moveMessage delivers, loses or repeats a message, mostly an old one. The command describes the
 // message instead of giving its number, so that it still fits when shrinking removes other lines.
 func (s *schedule) moveMessage() {
@@ -310,6 +315,26 @@ func (s *schedule) freezeLeader() {
 	s.mayOffer(leader)
 	s.talk(leader, companion)
 	s.elect()
+	if s.IntN(4) == 0 {
+		s.readBeforeRepair(oneOf(s, leader, companion))
+	}
+}
+
+// readBeforeRepair lets the latest leader go on without n, and then has n read before any append
+// has reached it. The read index may then name an entry of n's log that the leader has replaced.
+func (s *schedule) readBeforeRepair(n wire.NodeID) {
+	leader := s.latestLeader()
+	s.run("cut %d", n)
+	s.calmDown()
+	s.propose(leader)
+	s.run("persist %d", leader)
+	s.run("heal")
+	s.run("tick %d", leader)
+	s.run("deliver %d->%d type=heartbeat", leader, n)
+	s.run("read %d %d", n, len(s.lines))
+	s.run("persist %d", n)
+	s.run("deliver %d->%d type=read-index", n, leader)
+	s.run("deliver %d->%d type=read-index-reply", leader, n)
 }
 
 // readAcrossElection lets a leader begin a round of reads, and holds the answers back while the
@@ -553,7 +578,7 @@ func (s *schedule) recoverLosses() {
 
 // bringBack takes the next of the steps by which the wiped node n is removed, added and rebuilt.
 func (s *schedule) bringBack(n wire.NodeID) {
-	leader := slices.MaxFunc(s.nodes, func(a, b wire.NodeID) int { return cmp.Compare(s.ledTerm(a), s.ledTerm(b)) })
+	leader := s.latestLeader()
 	if !s.replica(leader).Membership.Contains(n) {
 		s.run("change %d add-learner %d", leader, n)
 		return

@@ -42,6 +42,7 @@ func All() []Mutant {
 	return slices.Concat(
 		coreFaults,
 		coreRaceFaults,
+		offerFaults,
 		logstoreFaults,
 		catalogFaults,
 		placementFaults,

@@ -54,7 +54,7 @@ func TestRowsAreComplete(t *testing.T) {
 // A test finds only the fault that it was written for. What a search finds shows how well it would
 // find the faults that nobody has thought of.
 func TestEachFaultOfTheCoreIsSearchedOrSaysWhyNot(t *testing.T) {
-	for _, m := range slices.Concat(coreFaults, coreRaceFaults) {
+	for _, m := range slices.Concat(coreFaults, coreRaceFaults, offerFaults) {
 		if isSearched := m.Also&^ByTranscripts != 0; isSearched == (m.Unsearched != "") {
 			t.Errorf("%s needs either a search in Also, or a reason in Unsearched", m.Name)
 		}

@@ -269,8 +269,8 @@ var coreFaults = []Mutant{
 		Killer: "raft TestTranscripts/late_confirmation", Also: BySchedules | ByComparison,
 		Edits: []Edit{{
 			"raft/read.go",
-			"req.round, req.index = r.round+1, c.commit",
-			"req.round, req.index = r.round+1, c.commit; if FAULT && earlier > 0 { req.round-- }",
+			"req.round, req.index = r.round+1, c.CommitBound()",
+			"req.round, req.index = r.round+1, c.CommitBound(); if FAULT && earlier > 0 { req.round-- }",
 		}},
 	},
 	{

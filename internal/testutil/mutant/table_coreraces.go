@@ -23,8 +23,8 @@ var coreRaceFaults = []Mutant{
 		Also:   ByComparison,
 		Edits: []Edit{{
 			"raft/core.go",
-			"c.verified = c.commit\n\tc.reads.leaderCommit = 0",
-			"if !FAULT { c.verified = c.commit }\n\tc.reads.leaderCommit = 0",
+			"c.verified = c.commit\n\tc.reads.leaderCommit,",
+			"if !FAULT { c.verified = c.commit }\n\tc.reads.leaderCommit,",
 		}},
 	},
 	// B is writing 3@1 when the leader of term 2 replaces it by 3@2. B's term 2 is on disk or goes
@@ -148,7 +148,7 @@ var coreRaceFaults = []Mutant{
 		Edits: []Edit{{
 			"raft/read.go",
 			"for _, req := range r.waiting {",
-			"for _, req := range r.waiting {\nif FAULT && earlier > 0 && req.from != c.self { req.round, req.index = r.round, c.commit; r.started = append(r.started, req); earlier++; continue }",
+			"for _, req := range r.waiting {\nif FAULT && earlier > 0 && req.from != c.self { req.round, req.index = r.round, c.CommitBound(); r.started = append(r.started, req); earlier++; continue }",
 		}},
 	},
 }

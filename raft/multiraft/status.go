@@ -30,6 +30,11 @@ type GroupStatus struct {
 	// machine has applied.
 	Commit  wire.Index
 	Applied wire.Index
+	// CommitBound is, at a leader, the last index that any replica may have committed under it. A
+	// follower can commit a command and acknowledge it before the leader does. So the leader's
+	// machine has all those commands only once Applied has reached CommitBound. Unlike a
+	// linearizable read, that does not prove that the node still leads. It is never below Commit.
+	CommitBound wire.Index
 	// Voters and Learners are the members, sorted and immutable. In a joint configuration, Outgoing
 	// are the previous voters, whose majority is needed too.
 	Voters   []wire.NodeID
@@ -144,6 +149,7 @@ func (g *group) status() GroupStatus {
 		Outgoing:     v.members.Outgoing,
 		WaitingBytes: g.bytes.Load(),
 	}
+	s.CommitBound = max(s.Commit, wire.Index(g.commitBound.Load()))
 	s.Snapshot, s.Asleep = wire.Index(g.snapshot.Load()), g.asleep.Load()
 	s.Condition = g.condition()
 	if fault := g.fault.Load(); fault != nil {

@@ -45,6 +45,7 @@
 //	calls.go          the services that nodes call at each other
 //	seenhost.go       looking a name up for one request of an operator
 //	machine.go        a replica as the engine sees it
+//	commitbound.go    bringing the leader's replica up to the writes that followers acknowledge
 //	tenant.go         a keyspace's account in the memory budget, and its share of the processors
 //	resize.go         following a change of the node's memory
 //	writerate.go      the credit of a keyspace's write rate, and the reports on it

@@ -15,9 +15,9 @@ import (
 
 // This file exports a keyspace that has no leader, without losing its last writes.
 //
-// The leader tells a client that its write is committed before it tells the followers. A follower
-// may also forget in a crash how far its log is committed. So once the leader is gone, a follower's
-// log may end with acknowledged writes that the follower will never apply. The entries after the
+// A client learns that its write is committed before all replicas do. A replica may also forget in
+// a crash how far its log is committed. So once the quorum is gone, a survivor's log may end with
+// acknowledged writes that it will never apply, even if it was the leader. The entries after the
 // applied ones are called the tail.
 //
 // An export must include the tail. But the replica itself must not apply it, because the tail may

@@ -58,6 +58,10 @@ func (l *leases) serveTimeToLive(ctx context.Context, _ flotilla.NodeID, q lease
 	if l.node.follows(g) { // the source decides when leases expire
 		return nil, nil
 	}
+	// A follower may have acknowledged a renewal that the queue has yet to learn of.
+	if err := l.node.AwaitCommitBounds(ctx, queryTimeout, g); err != nil {
+		return nil, err
+	}
 
 	var left time.Duration
 	var known bool

@@ -28,7 +28,7 @@ type Size struct {
 	Applied wire.Index
 	// Quota is how many bytes the keyspace may hold, and Bytes is how many it holds.
 	Quota, Bytes int64
-	// Leads says that the replica is the keyspace's leader.
+	// Leads says that the replica is the keyspace's leader, and has every acknowledged write.
 	Leads bool
 	// Tenant has further facts about the keyspace.
 	Tenant ops.Tenant `record:",optional"`
@@ -47,8 +47,8 @@ var SizesService = peerrpc.NewService(
 // in two steps:
 //  1. It asks all replicas for the figures in their memory, and trusts the replica that has applied
 //     the most entries.
-//  2. It makes a linearizable read only if the keyspace's leader has not answered. In that case the
-//     keyspace is awake for an election anyway.
+//  2. It makes a linearizable read only if no leader has answered that has every acknowledged
+//     write. In that case the keyspace is awake anyway, for an election or a write.
 func fillSizes(ctx context.Context, host *flotilla.Host, page []ops.DescribedKeyspace) {
 	sizes := askReplicas(ctx, host, page)
 	ctx, cancel := context.WithTimeout(ctx, sizeTimeout)
@@ -59,7 +59,7 @@ func fillSizes(ctx context.Context, host *flotilla.Host, page []ops.DescribedKey
 		s := sizes[k.Group]
 		k.Quota, k.Size = s.Quota, s.Bytes
 		// A k.Group of 0 means that the keyspace does not exist. s.Leads means that its leader has
-		// answered.
+		// answered, and is up to date.
 		if k.Group == 0 || s.Leads {
 			continue
 		}

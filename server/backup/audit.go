@@ -353,8 +353,8 @@ func (s *Shipper) serveAudit(_ context.Context, _ flotilla.NodeID, message audit
 type progressReply struct{ Of []replicaProgress }
 
 // replicaProgress is the progress of one replica. Leads says that the replica has applied all that
-// is committed, and that it has led for steadyTicks or leads a sleeping group. Only then is Latest
-// the index of the group's last command.
+// any replica may have committed, and that it has led for steadyTicks or leads a sleeping group.
+// Only then is Latest the index of the group's last command.
 type replicaProgress struct {
 	Group          flotilla.GroupID
 	Term           flotilla.Term
@@ -367,7 +367,8 @@ func (s *Shipper) serveProgress(context.Context, flotilla.NodeID, peerrpc.None) 
 		m := s.node.Store().Lookup(r.ID)
 		if m != nil && r.Err == nil && slices.Contains(r.Voters, s.host.NodeID()) {
 			latest, _ := m.Latest()
-			leads := r.Leader == s.host.NodeID() && r.Applied == r.Commit && (r.Asleep || r.SteadyTicks >= steadyTicks)
+			isSteady := r.Asleep || r.SteadyTicks >= steadyTicks
+			leads := r.Leader == s.host.NodeID() && r.Applied == r.CommitBound && isSteady
 			all.Of = append(all.Of, replicaProgress{r.ID, r.Term, r.Commit, latest, leads})
 		}
 	}

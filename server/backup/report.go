@@ -72,8 +72,12 @@ func (s *Shipper) keyspaceStatus(g flotilla.GroupID) *protocol.KeyspaceBackup {
 			if f.Error != "" && known && index > p.Index {
 				since = s.unshippedSince(p, index, since)
 			}
-			// Report at least a millisecond, because 0 means that the backup is up to date.
-			f.BehindSeconds = max(time.Since(time.UnixMilli(since)).Seconds(), 0.001)
+			f.BehindSeconds = secondsBehind(since)
+		}
+	}
+	if f.BehindSeconds == 0 {
+		if since, found := s.unappliedSince(&r); found {
+			f.BehindSeconds = secondsBehind(since)
 		}
 	}
 	if f.Error == "" && !s.audits.of(g).isComplete() {
@@ -85,6 +89,27 @@ func (s *Shipper) keyspaceStatus(g flotilla.GroupID) *protocol.KeyspaceBackup {
 		f.Error = "the bucket had lost objects, and no audit has yet seen that they are back"
 	}
 	return f
+}
+
+// secondsBehind returns the age of a time in Unix milliseconds. That is at least a millisecond,
+// because 0 means that the backup is up to date.
+func secondsBehind(since int64) float64 {
+	return max(time.Since(time.UnixMilli(since)).Seconds(), 0.001)
+}
+
+// unappliedSince returns the time of the first command that a follower may have acknowledged, and
+// that the replica r has yet to apply.
+func (s *Shipper) unappliedSince(r *flotilla.GroupStatus) (since int64, found bool) {
+	if r.Applied == r.CommitBound {
+		return 0, false
+	}
+	// If the log cannot be read, it was compacted or overwritten since, and r is out of date.
+	_ = s.host.Group(r.ID).ReadLogTail(r.Applied, func(batch []flotilla.Command) error {
+		since = cmp.Or(timeIn(batch[0].Data), time.Now().UnixMilli())
+		found = batch[0].Index <= r.CommitBound
+		return errStopReading
+	})
+	return since, found
 }
 
 // unshippedSince returns the time of the first command after the position at, or since if that is

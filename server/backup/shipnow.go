@@ -26,7 +26,14 @@ func (s *Shipper) shipNow(ctx context.Context) {
 	}
 }
 
+// serveShipNow also ships the writes that so far only followers have committed, if they reach this
+// node's keyspaces in time. A keyspace without a quorum is shipped as far as it has come.
 func (s *Shipper) serveShipNow(ctx context.Context, _ flotilla.NodeID, none peerrpc.None) (peerrpc.None, error) {
+	var groups []flotilla.GroupID
+	for _, k := range s.host.View().Keyspaces() {
+		groups = append(groups, k.Group)
+	}
+	_ = s.node.AwaitCommitBounds(ctx, shipNowTimeout/2, groups...)
 	s.shipNow(ctx)
 	return none, nil
 }

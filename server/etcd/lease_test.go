@@ -406,7 +406,7 @@ func TestShortLeaseIsRenewedWithoutTheLog(t *testing.T) {
 					before, _ := leader.Replica(g)
 					got, err := newLeaseClient(t, cluster, node).keepAlive(t.Context(), lease)
 					after, _ := leader.Replica(g)
-					return got == ttl && after.Commit == before.Commit+want, err
+					return got == ttl && after.CommitBound == before.CommitBound+want, err
 				},
 			)
 		}

@@ -260,6 +260,7 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 		Stamp:           h.addTimestamp,
 		NoteRestore:     h.machines.Restores().Store,
 		NeededAfter:     h.logNeededAfter,
+		MayOffer:        func() bool { return h.View().Level() >= level.Version11 },
 		HoldsElections:  h.isUndecided,
 		AvoidsLeading:   h.avoidsLeading,
 		MayRefer:        func(id GroupID) bool { return h.repairer.MayRefer(id) },

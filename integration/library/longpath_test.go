@@ -10,30 +10,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/quictransport/quictest"
 )
-
-const (
-	longRoundTrip = 80 * time.Millisecond
-	farGroups     = 5
-)
-
-// farApart runs f with three nodes that are longRoundTrip apart. The roles are those in group 1.
-func farApart(t *testing.T, f func(t *testing.T, c *testCluster, leader, follower *flotilla.Host)) {
-	simulated(t, 3, func(t *testing.T, c *testCluster) {
-		c.sim = quictest.NewNetwork(longRoundTrip / 2)
-		t.Cleanup(c.sim.Close)
-		c.change = func(cfg *flotilla.Config) {
-			cfg.ElectionTimeout = time.Second
-			cfg.Groups = farGroups
-		}
-		c.openAll()
-		sleepFor(t, 20*time.Second) // until the leaderships are spread
-		leader, err := c.hosts[1].Group(1).WaitLeader(t.Context())
-		check(t, err)
-		f(t, c, c.hosts[leader], c.hosts[leader%3+1])
-	})
-}
 
 // slowestOfMany makes 400 calls within half a round trip, and returns the round trips of the
 // slowest.

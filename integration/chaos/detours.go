@@ -140,9 +140,6 @@ func reportsDetour(status *protocol.Status, links []network.Link) bool {
 // withoutDetours runs a step while the setting detours is off. It demands that no envelope is
 // passed on meanwhile, since the step's cut would then test less than it seems to.
 func (r *run) withoutDetours(ctx context.Context, step func() error) error {
-	if err := r.finalizeUpgrade(ctx); err != nil {
-		return err
-	}
 	if err := r.retryCommand(ctx, "cluster", "set", "detours", "off"); err != nil {
 		return err
 	}

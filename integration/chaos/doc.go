@@ -47,6 +47,7 @@
 //	catchup.go   slow syncs, and a replica that must catch up under them
 //	rot.go       damage below the page cache or on all replicas, and their judges
 //	sizes.go     the sizes that a run has reached, and the judge of memory
+//	early.go     counts the writes that followers have answered by themselves
 //	coverage.go  the functions that a run has never entered
 //	exits.go     judges nodes that exit unasked, and takes the operator's step
 //	healing.go   judges healing, status and health, divergence and the files

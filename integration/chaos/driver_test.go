@@ -29,6 +29,7 @@ func TestPrintedCommandRepeatsTheSchedule(t *testing.T) {
 		"--plant no-fsync",
 		"--cover --size 40",
 		"--program old",
+		"--round-trip 30ms",
 	} {
 		first, err := parseOptions(strings.Fields(args), "")
 		if err != nil {
@@ -43,7 +44,7 @@ func TestPrintedCommandRepeatsTheSchedule(t *testing.T) {
 			t.Errorf("%s plans another run than %q:\n%s", first.command(), args, diff)
 		}
 		if first.plant != second.plant || first.subject != second.subject ||
-			first.cover != second.cover || first.sizeMiB != second.sizeMiB {
+			first.cover != second.cover || first.sizeMiB != second.sizeMiB || first.roundTrip != second.roundTrip {
 			t.Errorf("%s runs another program than %q", first.command(), args)
 		}
 	}
@@ -53,7 +54,7 @@ func TestWrongFlagsAreRefused(t *testing.T) {
 	for _, args := range []string{
 		"--nodes 2", "--time 0s", "--faults kil", "--replication 7", "--subject zookeeper", "--plant weed",
 		"--subject etcd --plant no-fsync", "--subject etcd --replication 3", "10m",
-		"--size 1", "--program old --cover", "--cover --subject etcd",
+		"--size 1", "--program old --cover", "--cover --subject etcd", "--round-trip -1ms", "--round-trip 30s",
 	} {
 		if _, err := parseOptions(strings.Fields(args), ""); err == nil {
 			t.Errorf("%q is taken", args)

@@ -34,9 +34,6 @@ func (r *run) prepareRestores(ctx context.Context) error {
 	if !r.has(schedule.Restore) || r.oldVersion() != "" {
 		return nil
 	}
-	if err := r.finalizeUpgrade(ctx); err != nil {
-		return err
-	}
 	return r.retryCommand(ctx, "keyspace", "create", inPlaceName)
 }
 

@@ -87,6 +87,56 @@ func (r *run) pauseCut(ctx context.Context, active *activeFault) error {
 	return errors.Join(err, heal())
 }
 
+// delay injects a variant of the fault Delay.
+func (r *run) delay(ctx context.Context, active *activeFault) error {
+	if active.Variant == schedule.LateAcks {
+		return r.delayAcks(ctx, active)
+	}
+	return r.injectNetworkFault(ctx, active)
+}
+
+// delayAcks lets followers commit long before their leader, if that is active.nodes[0]. Every
+// second other node gets the leader's entries at once, but its acknowledgements are late. The rest
+// have slow disks, so they confirm reads at once, but acknowledge late too. A long path alone would
+// hide a stale read index, because the messages of the read would stay behind the acknowledgement.
+func (r *run) delayAcks(ctx context.Context, active *activeFault) (err error) {
+	delay := time.Duration(60+active.rand.IntN(91)) * time.Millisecond
+	var far, slow []int
+	for i, n := range active.nodes[1:] {
+		if i%2 == 0 || !n.Disk.Mounted() { // A plain disk cannot be slowed.
+			far = append(far, n.ID)
+			continue
+		}
+		if err := n.Disk.Slow(delay); err != nil {
+			return err
+		}
+		defer func() { err = errors.Join(err, n.Disk.Slow(0)) }()
+		slow = append(slow, n.ID)
+	}
+
+	links := network.OneWay(far, cluster.IDs(active.nodes[:1]))
+	err = r.holdNetworkFault(ctx, active, network.Fault{Delay: delay}, links)
+	active.detail = fmt.Sprintf("the disks of %v are slow, and from %v to %v %s", slow, far, active.nodes[0], active.detail)
+	return err
+}
+
+// lengthenPaths gives the paths between the present members the round trip of --round-trip. It is
+// called before each step, because a node may have joined.
+func (r *run) lengthenPaths() error {
+	if r.roundTrip == 0 {
+		return nil
+	}
+	if r.shortenPaths != nil {
+		if err := r.shortenPaths(); err != nil {
+			return err
+		}
+	}
+	members := cluster.IDs(r.cluster.Members())
+	var err error
+	r.shortenPaths, err = r.network.Inject(network.Fault{Delay: r.roundTrip / 2}, network.OneWay(members, members))
+	return err
+}
+
 // cutSites injects a fault between some nodes of the cluster and the other site, which is a second
 // cluster that follows a keyspace of this one, or is followed by it. The links within each cluster
 // stay intact. The fault is a plain cut, a cut that comes and goes (Flapping), or a slow and lossy

@@ -28,6 +28,7 @@ const help = `Runs real nodes under load and faults, and judges what their clien
   --faults LIST      kinds and families from below, all or none; -NAME takes one out again (default all)
   --seed N           decides the schedule (default: a random one, which is printed)
   --replication N    voters of each group (default: 5 for an even seed if there are five nodes, else 3)
+  --round-trip TIME  a round trip between any two nodes takes this long throughout the run, such as 30ms; faults add to it
   --alone            one fault at a time and at a leader, all kinds equally often: this measures their gaps in service
   --spare            never end the last founder's process, so that a soak can show a leak
   --subject NAME     flotilla, or etcd 3.7 under kills, pauses and faults of the network (default flotilla)
@@ -69,7 +70,7 @@ type options struct {
 	program                string
 	cover                  bool
 	rate, sizeMiB          int
-	healTimeout            time.Duration
+	healTimeout, roundTrip time.Duration
 	// source is the root of the repository, which scripts/chaos.sh passes.
 	source, out string
 	plan        bool
@@ -112,6 +113,7 @@ func parseOptions(args []string, chosenSeed string) (o options, err error) {
 	flags.StringVar(&o.faults, "faults", "all", "")
 	flags.Uint64Var(&o.Seed, "seed", seed, "")
 	flags.IntVar(&o.Replication, "replication", 0, "")
+	flags.DurationVar(&o.roundTrip, "round-trip", 0, "")
 	flags.BoolVar(&o.Alone, "alone", false, "")
 	flags.BoolVar(&o.Spare, "spare", false, "")
 	flags.StringVar(&o.subject, "subject", "flotilla", "")
@@ -211,6 +213,7 @@ func (o *options) validate() error {
 		"--faults leaves no fault to inject; to run without any, say none",
 	)
 	refuse(o.Time > 30*24*time.Hour, "--time is 720h at most")
+	refuse(o.roundTrip < 0 || o.roundTrip > 300*time.Millisecond, "--round-trip must be from 0 to 300ms")
 	refuse(o.Nodes < 3 || o.Nodes > 9, "--nodes must be from 3 to 9")
 	refuse(o.Replication < 3 || o.Replication > max(o.Nodes, 3), "--replication must be from 3 to the number of nodes")
 	refuse(isEtcd && o.Replication != o.Nodes, "every node of etcd has a replica: leave --replication out")
@@ -255,6 +258,7 @@ func (o *options) command() string {
 			line += " --" + flag
 		}
 	}
+	add(o.roundTrip != 0, fmt.Sprint("round-trip ", o.roundTrip))
 	add(o.Alone, "alone")
 	add(o.Spare, "spare")
 	add(o.subject != "flotilla", "subject "+o.subject)

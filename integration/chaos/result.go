@@ -273,7 +273,7 @@ func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
 }
 
 // addClosingFacts records the faults that were never injected, the writes that had to survive their
-// leader, the switches between the sites, and the largest sizes that the run has seen.
+// leader, the early answers, the switches between the sites, and the largest sizes.
 func (r *run) addClosingFacts() {
 	if uninjected := r.record.neverInjected(r.Kinds); len(uninjected) > 0 {
 		r.record.addFact("not met", strings.Join(uninjected, ", "))
@@ -282,6 +282,8 @@ func (r *run) addClosingFacts() {
 		atLeaders, atFollowers := r.failovers.Summary()
 		r.record.addFact("lost leaders", atLeaders)
 		r.record.addFact("lost followers", atFollowers)
+		r.countEarlyAnswers(context.Background())
+		r.record.addFact("early answers", r.describeEarlyAnswers())
 	}
 	// The cluster is nil unless the run has a second site.
 	if r.second.cluster != nil {

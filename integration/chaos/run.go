@@ -109,8 +109,8 @@ type run struct {
 	loads   int
 	// loadFailed says that the run was ended by a rejection from one of the load's judges.
 	loadFailed atomic.Bool
-	// isFinalized says that the run has finalized its upgrade.
-	isFinalized bool
+	// shortenPaths takes back the latest call of lengthenPaths, or is nil.
+	shortenPaths func() error
 
 	exits exits
 	// restartMu keeps concurrent faults from restarting the same node.
@@ -130,18 +130,21 @@ type run struct {
 	// logsRead is how many bytes of each node's log have been searched for bad news. The key is the
 	// node's host number, which is unique across both sites.
 	logsRead map[int]int64
+	// earlyAnswers has the last reading of each process's counter of early answers.
+	earlyAnswers map[processID]float64
 }
 
 func newRun(o options, dir string) *run {
 	board := judge.NewBoard(filepath.Join(dir, "histories"))
 	return &run{
-		options:     o,
-		dir:         dir,
-		began:       time.Now(),
-		interrupted: make(chan struct{}),
-		logsRead:    map[int]int64{},
-		board:       board,
-		failovers:   board.NewFailovers(cluster.Catalog),
+		options:      o,
+		dir:          dir,
+		began:        time.Now(),
+		interrupted:  make(chan struct{}),
+		logsRead:     map[int]int64{},
+		earlyAnswers: map[processID]float64{},
+		board:        board,
+		failovers:    board.NewFailovers(cluster.Catalog),
 	}
 }
 
@@ -283,6 +286,9 @@ func (r *run) drive(ctx context.Context) error {
 		return r.diverge(ctx)
 	}
 
+	if err := r.lengthenPaths(); err != nil {
+		return err
+	}
 	r.background.Go(func() { r.observe(ctx) })
 	if err := r.startLoad(ctx); err != nil {
 		return err
@@ -297,9 +303,12 @@ func (r *run) drive(ctx context.Context) error {
 		if err := r.runStep(ctx, s); err != nil {
 			return err
 		}
-		// Once the last node is upgraded, restart the load, so that it includes the driver's own
-		// clients.
+		// Once the last node is upgraded, finalize under load, so that the rest of the run tests
+		// what the top level adds. Then restart the load, with the driver's own clients.
 		if s.Faults[0].Kind == schedule.Upgrade && r.oldVersion() == "" {
+			if err := r.retryCommand(ctx, "cluster", "upgrade", "--finalize"); err != nil {
+				return err
+			}
 			if err := r.finishLoad(ctx); err != nil {
 				return err
 			}
@@ -314,6 +323,7 @@ func (r *run) drive(ctx context.Context) error {
 		return err
 	}
 	r.board.LoadStats(r.failovers.Stats())
+	r.countEarlyAnswers(ctx)
 	return r.lastChecks(ctx)
 }
 

@@ -95,9 +95,6 @@ func (r *run) startStandby(ctx context.Context) (err error) {
 	if r.oldVersion() != "" || !needed {
 		return nil
 	}
-	if err := r.finalizeUpgrade(ctx); err != nil {
-		return err
-	}
 
 	dir := filepath.Join(r.cluster.Dir, "other-site")
 	if err := os.Mkdir(dir, 0o700); err != nil {
@@ -132,16 +129,6 @@ func (r *run) startStandby(ctx context.Context) (err error) {
 	}
 	// The link begins without forwarding of writes.
 	return r.follow(ctx, r.second.tenant, false)
-}
-
-// finalizeUpgrade takes a cluster that began with the last release to the top level, so that the
-// rest of the run tests what that level adds.
-func (r *run) finalizeUpgrade(ctx context.Context) error {
-	if r.cluster.InitialProgram == r.cluster.Program || r.isFinalized {
-		return nil
-	}
-	r.isFinalized = true
-	return r.retryCommand(ctx, "cluster", "upgrade", "--finalize")
 }
 
 // newMovingTenant creates a keyspace at source, and calls start to start its clients. Nothing

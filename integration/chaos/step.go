@@ -63,7 +63,7 @@ var injectors = map[schedule.Kind]func(*run, context.Context, *activeFault) erro
 	schedule.Flap:      (*run).injectNetworkFault,
 	schedule.HiddenCut: (*run).hideCut,
 	schedule.Loss:      (*run).injectNetworkFault,
-	schedule.Delay:     (*run).injectNetworkFault,
+	schedule.Delay:     (*run).delay,
 	schedule.Duplicate: (*run).injectNetworkFault,
 	schedule.SmallMTU:  (*run).injectNetworkFault,
 
@@ -122,6 +122,10 @@ var injectors = map[schedule.Kind]func(*run, context.Context, *activeFault) erro
 
 // runStep carries out one step, and returns when the cluster has healed from it.
 func (r *run) runStep(ctx context.Context, s schedule.Step) error {
+	r.countEarlyAnswers(ctx)
+	if err := r.lengthenPaths(); err != nil {
+		return err
+	}
 	if s.NeedsDetoursOff() && !r.cluster.IsEtcd() {
 		return r.withoutDetours(ctx, func() error { return r.runFaults(ctx, s) })
 	}

@@ -57,7 +57,7 @@ func (s *steady) wakeGroup(node Node, writes int) int {
 		l.tasks.Go(func() {
 			if key, ok := s.write(target, number); ok {
 				woken()
-				s.probeIfDue(key) // This may read the key back at every node.
+				s.probeAfter(target, number, key)
 			}
 		})
 		l.pace(waking, 2*nextNodeAfter)

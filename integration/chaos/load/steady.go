@@ -3,6 +3,7 @@ package load
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -26,11 +27,10 @@ const (
 	steadyTimeout      = time.Second
 	requireLeaderEvery = 8
 
-	// probeInterval is the time between two probes while writes succeed. A probe is a read of one
-	// key at all nodes.
+	// probeInterval is the time between two probes of all nodes while writes succeed.
 	probeInterval = 500 * time.Millisecond
 	// A gap is a long time without an acknowledged write. The first probesAfterGap writes that are
-	// acknowledged after a gap are each followed by a probe.
+	// acknowledged after a gap are each followed by a probe of all nodes.
 	probesAfterGap = 3
 
 	// auditInterval is the time between two audits, which read all keys. It is well below the time
@@ -59,13 +59,15 @@ type store interface {
 // Two checkers, called judges, examine the answers. writeLog compares each read with the writes so
 // far, and revisions checks that the group's revision never falls. There are two kinds of reads:
 //   - An audit reads all keys, to find lost writes.
-//   - A probe reads the key that was just written, at all nodes concurrently, to find stale reads.
+//   - A probe reads the key that was just written, to find stale reads.
 //
-// A stale answer would come from an old leader that was cut off or paused, and still believes that
-// it leads. That lasts only for a moment after its successor has begun, and reads at random times
-// would mostly miss that moment. So a probe follows each late acknowledgement, and the first few
-// after a gap. No probe waits for another, so a paused node finds some probes in its queue when it
-// resumes.
+// A follower may acknowledge a write that the leader has not committed yet. So each acknowledgement
+// is followed at once by a probe of at least one other node.
+//
+// A stale answer could also come from an old leader that was cut off or paused, and still believes
+// that it leads. That lasts only for a moment after its successor has begun. So each late
+// acknowledgement, and the first few after a gap, get a probe of all nodes. No probe waits for
+// another, so a paused node finds some probes in its queue when it resumes.
 type steady struct {
 	load      *Load
 	workload  Workload
@@ -77,8 +79,9 @@ type steady struct {
 
 	mu struct {
 		sync.Mutex
-		// acknowledged and probed are the times of the latest acknowledgement and the latest probe.
-		// probesDue is how many of the next acknowledgements must get a probe, because of a gap.
+		// acknowledged and probed are the times of the latest acknowledgement and the latest probe
+		// of all nodes. probesDue is how many of the next acknowledgements must get such a probe,
+		// because of a gap.
 		acknowledged, probed time.Time
 		probesDue            int
 	}
@@ -119,7 +122,7 @@ func (s *steady) keepWriting() {
 		l.tasks.Go(func() {
 			if key, ok := s.write(n, i); ok {
 				close(succeeded)
-				s.probeIfDue(key)
+				s.probeAfter(n, i, key)
 			}
 		})
 		select {
@@ -165,17 +168,19 @@ func (s *steady) write(n Node, i int) (key string, ok bool) {
 	return key, outcome == history.OK
 }
 
-// probeIfDue is called with the key of each acknowledged write. If a probe is due, it reads that
-// key at every node.
-func (s *steady) probeIfDue(key string) {
-	now := time.Now()
-	if s.noteAcknowledgement(now) {
-		s.probe(key, now)
+// probeAfter follows the i-th write, which the node writer has just acknowledged. It reads the
+// write's key at all nodes if that is due, and otherwise at one of the others in turn.
+func (s *steady) probeAfter(writer Node, i int, key string) {
+	now, nodes := time.Now(), s.nodes()
+	others := slices.DeleteFunc(slices.Clone(nodes), func(n Node) bool { return n == writer })
+	if !s.noteAcknowledgement(now) && len(others) > 0 {
+		nodes = []Node{others[i%len(others)]}
 	}
+	s.probe(nodes, key, now)
 }
 
-// noteAcknowledgement records that a write was acknowledged at now, and reports whether a probe
-// must follow it.
+// noteAcknowledgement records that a write was acknowledged at now, and reports whether a probe of
+// all nodes must follow it.
 func (s *steady) noteAcknowledgement(now time.Time) (probeIsDue bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -197,10 +202,10 @@ func (s *steady) noteAcknowledgement(now time.Time) (probeIsDue bool) {
 	return due
 }
 
-// probe reads key at all nodes concurrently. The answers must include every write that was
+// probe reads key at the nodes concurrently. The answers must include every write that was
 // acknowledged before began.
-func (s *steady) probe(key string, began time.Time) {
-	for _, n := range s.nodes() {
+func (s *steady) probe(nodes []Node, key string, began time.Time) {
+	for _, n := range nodes {
 		s.load.tasks.Go(func() {
 			var found history.Item
 			sample := Sample{Workload: s.workload, Group: s.group, Node: n.ID}

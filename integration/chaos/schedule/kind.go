@@ -159,6 +159,7 @@ const (
 	Jitter   = "jitter"    // packets overtake each other
 	LongPath = "long path" // nodes are as far apart as continents
 	ThinPath = "thin path" // a bottleneck, which a snapshot or a large write fills
+	LateAcks = "late acks" // a leader hears late of what its followers have committed
 )
 
 // The variants of ShrinkMTU say to what the MTU falls, and whether ICMP tells the senders.
@@ -268,7 +269,7 @@ var table = []traits{
 	{HiddenCut, "network", cutsLinks, 2, 2, 3, []string{Pair, Star, PairOneWay, LossyPair}},
 	{PauseCut, "network", stopsNode, 3, 3, 4, nil},
 	{Loss, "network", mild, 2, 3, 5, nil},
-	{Delay, "network", mild, 2, 3, 5, []string{Jitter, LongPath, ThinPath}},
+	{Delay, "network", mild, 2, 3, 5, []string{Jitter, LongPath, ThinPath, LateAcks}},
 	{Duplicate, "network", mild, 1, 3, 5, nil},
 	{SmallMTU, "network", mild, 1, 3, 5, nil},
 	{ShrinkMTU, "network", mild, 1, 2, 3, []string{Tunnel, LeastWithICMP, TunnelWithICMP, Least}},

@@ -9,9 +9,9 @@ import (
 )
 
 // A query that accepts an old state (QuerySerializable) can show an older state than its caller has
-// seen already. There are two reasons. A node reports the outcome of a command that it has
+// seen already. There are two reasons. A node may report the outcome of a command that it has
 // forwarded to the leader before its own replica has applied that command. And it may answer one
-// query from another node's replica, and the next from its own, which is further behind.
+// query from one replica, and the next from another that is further behind, even the leader's.
 //
 // A Group value is a handle on a group, and a monotonic handle is one that prevents this. Its
 // watermark (Group.seen) remembers the highest log index and term on which any of its results was

@@ -22,8 +22,8 @@
 //     committed once a majority of the voters has it on disk (advanceCommit in raft/commit.go).
 //     From here on it is durable.
 //  5. Every replica applies it in memory: machine.Apply (server/keyspaces/machine.go),
-//     Machine.applyBatch (mvcc/apply.go), draft.applyPut (mvcc/put.go). The leader's response
-//     returns through call.write, and the client has it.
+//     Machine.applyBatch (mvcc/apply.go), draft.applyPut (mvcc/put.go). The response of this
+//     node's replica or of the leader, whichever comes first, returns through call.write.
 //  6. Later, as a rule within 90 seconds, Store.Tick (mvcc/tick.go) has Machine.flush
 //     (mvcc/flush.go) write it to the keyspace's own file. The package comment of mvcc says what a
 //     crash does before that.

@@ -11,8 +11,8 @@ import (
 // This file lets a client read its own writes, even with serializable reads and watches.
 //
 // A member of etcd answers a write only after it has applied it, so whatever the client asks that
-// member next includes the write. Here a node passes the leader's response on immediately, perhaps
-// before its own replica has the write. The next read waits instead:
+// member next includes the write. Here a node answers from its own replica or with the leader's
+// response, whichever comes first. So its replica may lack the write, and the next read waits:
 //
 //   - Serializable reads go through keyspace.group, a monotonic handle. Such a handle waits until
 //     the replica has applied every write that was made through it.

@@ -225,8 +225,9 @@ func (s *Store) commit(batch []wire.LogUpdate) error {
 		// such group exists. The dropped group may have been the last one.
 		s.removeDamagedLinks()
 	}
-	// Whenever the set of segments has changed, decide again whether to drain the oldest.
-	if unlinked := s.unlinkUnneeded(); unlinked > 0 || rotated {
+	// Whenever the set of segments has changed, decide again whether to drain the oldest. Do so too
+	// when a drain has waited.
+	if unlinked := s.unlinkUnneeded(); unlinked > 0 || rotated || s.drainDelayIsOver() {
 		s.chooseDrain()
 	}
 	return nil

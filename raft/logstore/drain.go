@@ -14,7 +14,7 @@ import (
 // Files are removed oldest first, and only when they have no live entry. So the few old entries of
 // one idle group would keep that file and every later one. Draining prevents this:
 //
-//   1. chooseDrain decides whether the oldest segment is worth draining.
+//   1. chooseDrain decides whether the oldest segment is worth draining, and when.
 //   2. Each later commit carries, beside its own updates, copies of some of that segment's live
 //      entries (appendDrained). The copies are called moved entries.
 //   3. Once nothing in the segment is live, its file can be removed.
@@ -31,14 +31,14 @@ type drainState struct {
 // chooseDrain starts draining the oldest segment if there is a reason to, and that segment is not
 // the one being written. There are three reasons:
 //   - A call of Store.Reclaim has asked for disk space (reclaiming).
-//   - The segment is nearly empty, so draining it is cheap.
+//   - The segment is nearly empty, so draining it is cheap. Such a drain may wait (drainDelay).
 //   - The log holds more than twice its live data plus three full files (RotateBytes each).
 //
 // The last rule bounds the space used. At least half of such a log is dead, so on average draining
 // copies at most one byte for each byte that it frees.
 func (s *Store) chooseDrain() {
 	w := &s.writer
-	w.drain = nil
+	w.drain, w.chooseDrainAt = nil, 0
 	if len(w.oldestFirst) == 0 || w.oldestFirst[0] == w.active {
 		return
 	}
@@ -48,12 +48,40 @@ func (s *Store) chooseDrain() {
 	// quarter of what was written to this one.
 	nearlyEmpty := use.liveInOldest <= s.opts.RotateBytes/16 || use.liveInOldest <= oldest.blobBytes/4
 	logTooLarge := use.total > 2*use.live+3*s.opts.RotateBytes
-	if !w.reclaiming && !nearlyEmpty && !logTooLarge {
-		return
+	if !w.reclaiming && !logTooLarge {
+		if !nearlyEmpty {
+			return
+		}
+		if delay := s.drainDelay(oldest, use); delay > 0 {
+			w.chooseDrainAt = s.stats.blobBytes.Load() + uint64(delay)
+			return
+		}
 	}
 	slices.Sort(use.groupsInOldest)
 	w.drain = &drainState{segment: oldest, groups: use.groupsInOldest}
 	s.opts.Events(Draining{Generation: oldest.num, LiveBytes: use.liveInOldest})
+}
+
+// drainDelay returns by how many bytes the log should grow before chooseDrain looks again at
+// oldest, which is nearly empty. It returns 0 if the drain should begin now.
+//
+// The live entries of a segment that has just filled up are mostly the newest of a busy group, and
+// that group's next snapshot makes them dead. Copying them would add up to a quarter to all that
+// the log writes. So the drain waits until one commit can copy what is left, or until the log has
+// grown by half the segment. If the writes end before that, Store.Shrink drains the segment.
+func (s *Store) drainDelay(oldest *segment, use logUsage) int64 {
+	// A segment that is not full was ended by a start, a scrub or Reclaim, and not by a busy group.
+	if oldest.bytes < s.opts.RotateBytes || use.liveInOldest <= moveBytesPerCommit {
+		return 0
+	}
+	grown := use.total - oldest.blobBytes
+	return min(max(oldest.blobBytes/2-grown, 0), s.opts.RotateBytes/drainChecksPerSegment)
+}
+
+// drainDelayIsOver reports whether a drain has waited, and chooseDrain should look again.
+func (s *Store) drainDelayIsOver() bool {
+	at := s.writer.chooseDrainAt
+	return at != 0 && s.stats.blobBytes.Load() >= at
 }
 
 // logUsage says how much of the log is live. Sizes are in bytes.

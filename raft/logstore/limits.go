@@ -63,6 +63,10 @@ const (
 	// moveBytesPerCommit bounds the entries that one commit copies out of the oldest segment, so
 	// that this segment can eventually be removed.
 	moveBytesPerCommit = 1 << 20
+	// While a drain waits for entries to die, they are counted each time the log has grown by
+	// 1/drainChecksPerSegment of a full segment. That walks the whole index, so not every commit
+	// can do it.
+	drainChecksPerSegment = 16
 
 	// maxBlobBytes bounds one commit. It is well below bbolt's limit of 2 GiB on a value, and above
 	// the 64 MiB that package multiraft commits at a time.

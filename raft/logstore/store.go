@@ -146,7 +146,10 @@ type writer struct {
 	oldestFirst []*segment
 	// drain is set while the live entries of the oldest segment are being copied to the active one,
 	// so that the oldest can be removed.
-	drain           *drainState
+	drain *drainState
+	// chooseDrainAt is the value of stats.blobBytes at which a drain that waits is considered
+	// again, or 0 if none waits.
+	chooseDrainAt   uint64
 	hasDamagedLinks bool // hard links may still preserve damaged files
 	// unreadable lists the bbolt files that are no segments. They are removed with those links.
 	unreadable []string

@@ -39,7 +39,7 @@ type tableLoad struct {
 	prepare preparer
 	// showSlowest makes the table also show the slowest request of all rounds.
 	showSlowest bool
-	// long makes the load run only with -saturate, and for a single round.
+	// long makes the load run only with -saturate, and for as many rounds as -saturate-rounds says.
 	long bool
 	// withoutEtcd measures only flotilla. Loads that share their data must agree in it.
 	withoutEtcd bool
@@ -234,7 +234,7 @@ func (comp *comparison) each(f func(i int) error) error {
 func (comp *comparison) alternate(ctx context.Context, l tableLoad, prepared []round) (err error) {
 	n, samples := *rounds, make([][]sample, len(comp.sides))
 	if l.long {
-		n = 1
+		n = max(*saturateRounds, 1)
 	}
 
 	for index := range n {

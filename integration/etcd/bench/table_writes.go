@@ -19,8 +19,9 @@ import (
 )
 
 var (
-	saturateFor  = flag.Duration("saturate", 0, "table: length of the load saturated, which has one round and is left out without this")
-	saturateKeys = flag.Int("saturate-keys", 100_000, "table: keys that the load saturated overwrites")
+	saturateFor    = flag.Duration("saturate", 0, "table: length of a round of the load saturated, which is left out without this")
+	saturateRounds = flag.Int("saturate-rounds", 1, "table: rounds of the load saturated")
+	saturateKeys   = flag.Int("saturate-keys", 100_000, "table: keys that the load saturated overwrites")
 )
 
 // sweepDelay is how long to wait after a compaction until flotilla has begun to remove the history

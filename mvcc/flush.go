@@ -215,7 +215,9 @@ func (m *Machine) commit(base tree.Version, layer tree.Layer, h head, s sweep) (
 	m.stored = h
 	// If a rewrite is under way, its new file needs these changes too.
 	m.mirror(changes, layer.Bytes)
-	return m.updateView(update)
+	err = m.updateView(update)
+	next.File.ForgetReplaced()
+	return err
 }
 
 // commitWithMetadata makes v durable, with h and s in its header. Once a keyspace has had users or

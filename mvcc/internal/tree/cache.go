@@ -45,6 +45,21 @@ func (f *File) CacheHasSpace() bool {
 	return f != nil && f.pool.cached.Load()+2*maxCacheNode <= f.pool.MaxCached
 }
 
+// ForgetReplaced removes from the cache the nodes that the last merge has replaced. The file's
+// writer calls it once readers have moved on to the new version.
+//
+// The merge has removed these nodes already. But readers use the old version until the new one is
+// durable, and cache its nodes again. Nothing would ever look those up or replace them, so each
+// merge under load would leave another copy of the busy leaves, until the cache is full.
+func (f *File) ForgetReplaced() {
+	for _, r := range f.replaced {
+		if f.cache.get(r) != nil {
+			f.pool.forget(&f.cache, r)
+		}
+	}
+	f.replaced = nil
+}
+
 // addToCache caches n in c. It then evicts nodes until the pool is within its limit. For each
 // eviction it picks a random cache, compares it with c, and removes a random node from the one that
 // has more nodes. So a large keyspace cannot push the small ones out.

@@ -73,6 +73,8 @@ type File struct {
 	end          int64 // where the next node goes
 	committedEnd int64 // no header refers to anything from this offset on
 	verifiedEnd  int64 // the nodes before this offset were read back from the disk
+	// replaced lists the nodes that the last merge has made garbage, until ForgetReplaced.
+	replaced []ref
 	// lastCommit is the number of the last commit.
 	lastCommit uint64
 	readOnly   bool // Inspect has opened it, so nothing may write to it

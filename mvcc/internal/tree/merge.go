@@ -78,6 +78,7 @@ func (v Version) Append(entries iter.Seq2[[]byte, []byte]) (Version, error) {
 }
 
 func (v Version) newBuilder() *builder {
+	v.File.ForgetReplaced()
 	b := builders.Get().(*builder)
 	b.file, b.outOffset, b.live, b.leafLimit = v.File, v.File.mergeOffset(), v.Live, nodeBytes
 	return b
@@ -181,6 +182,7 @@ func (b *builder) merge(r ref, buffer *window, changes []Entry) {
 	b.live -= int64(r.size)
 	l := b.level(n.level())
 	l.oldWasCached = b.file.pool.forget(&b.file.cache, r)
+	b.file.replaced = append(b.file.replaced, r)
 	if n.level() == 0 {
 		b.mergeLeaf(n, changes)
 	} else {

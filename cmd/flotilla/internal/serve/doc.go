@@ -10,7 +10,7 @@
 //	pod.go         what a node does and says only in a pod of the Helm chart
 //	memory.go      the memory limit and the tuning of the garbage collector
 //	headroom.go    how far the heap may grow while keyspaces compete
-//	thrift.go      when a large heap is collected early
+//	room.go        how much room for garbage the heap gets otherwise
 //	sdnotify.go    reports to systemd
 //	certwatch.go   notices that the files of certificates have changed
 //	certwait.go    waits at the start until an expired certificate is renewed

@@ -1,6 +1,7 @@
 package serve
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"math"
@@ -8,6 +9,7 @@ import (
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
+	"sync"
 	"time"
 
 	"flotilla/cmd/flotilla/internal/cmdline"
@@ -117,13 +119,17 @@ const (
 func (m nodeMemory) manageHeap(ctx context.Context) {
 	heap := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"}}
 	maySetGrowth := os.Getenv("GOGC") == ""
-	growth := heapGrowth{headroom: newHeadroom(m), percent: usualGCPercent}
+	growth := newHeapGrowth(m, sampleHeap())
+	if maySetGrowth {
+		stop := afterEachCollection(func() { growth.collected(sampleHeap()) })
+		defer stop()
+	}
 	var idle idleDetector
 	for ticks.Sleep(ctx, heapPollInterval) == nil {
 		metrics.Read(heap)
 		allocated, live := heap[0].Value.Uint64(), heap[1].Value.Uint64()
-		if maySetGrowth {
-			growth.update(allocated, live)
+		if maySetGrowth && growth.poll(live) {
+			debug.FreeOSMemory() // The runtime would take minutes to give the headroom back.
 		}
 		if idle.due(allocated, live) {
 			// FreeOSMemory runs a second garbage collection. Two are needed, because a sync.Pool
@@ -137,31 +143,47 @@ func (m nodeMemory) manageHeap(ctx context.Context) {
 // heapGrowth sets how far the heap may grow between two collections. Go's memory limit holds
 // whatever it sets.
 type heapGrowth struct {
+	// mu is needed because the runtime calls collected in a goroutine of its own.
+	mu       sync.Mutex
 	headroom *headroom
-	thrift   thrift
-	// percent is the collector's present percentage.
-	percent int
+	// lastSample is the heap as of the last collection.
+	lastSample heapSample
+	// withHeadroom is the percentage that the last poll has chosen, or 0 while no headroom is
+	// wanted. withRoom is the one that the last collection has chosen. percent is the collector's
+	// present one.
+	withHeadroom, withRoom, percent int
 }
 
-// update takes one sample of the heap, as idleDetector.due does. Headroom comes before thrift.
-func (g *heapGrowth) update(allocated, live uint64) {
-	withHeadroom := g.headroom.update(runtimeutil.WasHeadroomWanted(), live)
-	isThrifty := g.thrift.update(allocated, live, runtime.GOMAXPROCS(0))
-	percent := usualGCPercent
-	if withHeadroom != 0 {
-		percent = withHeadroom
-	} else if isThrifty {
-		percent = thriftyGCPercent
-	}
-	if percent == g.percent {
-		return
-	}
+func newHeapGrowth(m nodeMemory, now heapSample) *heapGrowth {
+	return &heapGrowth{headroom: newHeadroom(m), lastSample: now, withRoom: usualGCPercent, percent: usualGCPercent}
+}
 
-	debug.SetGCPercent(percent)
-	if g.percent > usualGCPercent && withHeadroom == 0 {
-		debug.FreeOSMemory() // The runtime would take minutes to give the headroom back.
+// collected takes a sample of the heap as a collection has left it.
+func (g *heapGrowth) collected(now heapSample) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.withRoom = roomPercent(g.lastSample, now)
+	g.lastSample = now
+	g.apply()
+}
+
+// poll takes one poll, at which live is the size of the live heap. It reports whether the headroom
+// has just ended.
+func (g *heapGrowth) poll(live uint64) (headroomEnded bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	hadHeadroom := g.withHeadroom > usualGCPercent
+	g.withHeadroom = g.headroom.update(runtimeutil.WasHeadroomWanted(), live)
+	g.apply()
+	return hadHeadroom && g.withHeadroom == 0
+}
+
+// apply sets the collector's percentage. The headroom comes first. The caller holds g.mu.
+func (g *heapGrowth) apply() {
+	if percent := cmp.Or(g.withHeadroom, g.withRoom); percent != g.percent {
+		debug.SetGCPercent(percent)
+		g.percent = percent
 	}
-	g.percent = percent
 }
 
 // idleDetector decides when to release memory.

@@ -93,54 +93,29 @@ func TestHeadroomLastsAsLongAsTheContention(t *testing.T) {
 	}
 }
 
-func TestThriftGivesWayWhenAllocationRises(t *testing.T) {
-	var saver thrift
-	var allocated uint64
-	for _, step := range []struct {
-		name                string
-		polls, processors   int
-		liveMiB, perPollMiB uint64
-		want                bool
-	}{
-		{"a small heap", 5, 2, 40, 1, false},
-		{"a large heap", 20, 2, 120, 10, true},
-		{"a burst", 1, 2, 120, 21, false},
-		{"its end", 1, 2, 120, 10, true},
-		{"a heavy load", 20, 2, 120, 100, false},
-		{"a pause in it", 5, 2, 120, 0, false},
-		{"its end", 20, 2, 120, 0, true},
-		{"a heavy load beside a huge heap", 20, 2, 4000, 100, false},
-		{"the same on many processors", 20, 16, 4000, 100, true},
-	} {
-		for poll := range step.polls {
-			allocated += step.perPollMiB << 20
-			if got := saver.update(allocated, step.liveMiB<<20, step.processors); got != step.want {
-				t.Fatalf("%s: at poll %d, thrifty: %v", step.name, poll, got)
-			}
-		}
-	}
-}
-
 // The collector belongs to the process, so this test must not run in parallel with others.
-func TestHeadroomComesBeforeThrift(t *testing.T) {
-	before := debug.SetGCPercent(usualGCPercent)
-	defer debug.SetGCPercent(before)
-	growth := heapGrowth{headroom: newHeadroom(nodeMemory{bytes: 1 << 30}), percent: usualGCPercent}
-	wantAfter := func(polls int, want uint64) {
+func TestHeadroomComesBeforeRoom(t *testing.T) {
+	defer debug.SetGCPercent(debug.SetGCPercent(usualGCPercent))
+	large := heapSample{live: 128 << 20}
+	growth := newHeapGrowth(nodeMemory{bytes: 1 << 30}, large)
+	want := func(percent uint64) {
 		t.Helper()
-		for range polls {
-			growth.update(0, 128<<20)
-		}
-		if got := readRuntimeMetric("/gc/gogc:percent"); got != want {
-			t.Errorf("the collector's percentage is %d, want %d", got, want)
+		if got := readRuntimeMetric("/gc/gogc:percent"); got != percent {
+			t.Errorf("the collector's percentage is %d, want %d", got, percent)
 		}
 	}
 
 	runtimeutil.WasHeadroomWanted() // Forget the wishes of earlier tests.
-	wantAfter(1, thriftyGCPercent)
+	growth.collected(large)
+	want(minGCPercent)
 	runtimeutil.WantHeadroom()
-	wantAfter(headroomPolls, 150)
-	wantAfter(1, thriftyGCPercent)
+	for range headroomPolls {
+		growth.poll(large.live)
+		growth.collected(large)
+		want(150)
+	}
+	growth.poll(large.live)
+	want(minGCPercent)
 }
 
 func readRuntimeMetric(name string) uint64 {

@@ -76,9 +76,9 @@ type account struct {
 	question
 	uploads
 
-	// groups has what the bucket holds of the groups that are not keyspaces. catalogs are the
-	// snapshots of group 0, oldest first, and end with a lost one if there is one. onlyNewest says
-	// that both come from the inventory, and so lack the older snapshots.
+	// groups has what the bucket holds of the groups that are not keyspaces. catalogs has a piece
+	// for each saved catalog, oldest first, and ends with a lost one if there is one. onlyNewest
+	// says that both come from the inventory, and so lack the older snapshots.
 	groups     map[wire.GroupID]*keyspaceHistory
 	catalogs   []piece
 	onlyNewest bool
@@ -282,7 +282,8 @@ func (a *account) listGroups(ctx context.Context, need scope) error {
 		return nil
 	})
 	a.onlyNewest = a.usedInventory
-	a.catalogs = a.snapshotsOf(ctx, wire.MetadataGroup)
+	a.anchors = nil // What was read of them before this listing may be outdated.
+	a.catalogs = withSparesFolded(a.snapshotsOf(ctx, wire.MetadataGroup))
 	return err
 }
 

@@ -11,6 +11,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/quictransport/peerrpc"
+	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
 )
 
@@ -121,6 +122,10 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	})
 	// If the backup has begun a new series meanwhile, the results are obsolete.
 	if err != nil || s.syncSeries() != t.settings.Series {
+		return err
+	}
+
+	if err := run.auditAnchors(ctx, t, &s.jobs.catalogs); err != nil {
 		return err
 	}
 
@@ -247,6 +252,17 @@ func (s *Shipper) auditHistory(run *auditRun, t *target, e records.Extent, histo
 		run.results[e.Group] = history.compareWith(at, t)
 	}
 	run.stored[e.Group] = true
+}
+
+// auditAnchors asks for a whole catalog if an object that the newest one builds on is missing or
+// damaged. The listing does not show which those are, but the coordinator has saved them.
+func (run *auditRun) auditAnchors(ctx context.Context, t *target, catalogs *catalogWriter) error {
+	intact, err := catalogs.checkAnchors(ctx, t)
+	if result, isAudited := run.results[wire.MetadataGroup]; isAudited && !intact {
+		result.Baseless = true
+		run.results[wire.MetadataGroup] = result
+	}
+	return err
 }
 
 // advanceWatermarks adds the audit's findings to marks. It returns the results to send to the

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"io"
@@ -64,6 +65,8 @@ type jobs struct {
 	// backup's Series at that time, a number that changes when the backup starts over.
 	lastCatalog       *catalog.View
 	lastCatalogSeries uint64
+	// catalogs uploads the catalogs. mu does not guard it.
+	catalogs catalogWriter
 }
 
 func (j *jobs) has(g flotilla.GroupID) bool {
@@ -209,6 +212,7 @@ func (s *Shipper) saveOtherGroups(t *target, view *catalog.View) {
 	if !s.isCoordinator() {
 		s.workErrors.record(workCatalog, nil)
 		s.jobs.setLastCatalog(nil, 0) // Another coordinator may save another catalog meanwhile.
+		s.jobs.catalogs.forget()
 	} else if s.maySaveCatalog(view) {
 		s.saveCatalog(t, view)
 	}
@@ -259,7 +263,8 @@ func (p position) snapshotOlderThan(age time.Duration) bool {
 }
 
 // saveCatalog starts a job that saves the catalog. It does nothing if this node has saved an
-// equivalent catalog, unless an audit of the bucket has found that one missing.
+// equivalent catalog, unless an audit of the bucket has found that one missing, or it must be
+// replaced by a whole one.
 func (s *Shipper) saveCatalog(t *target, view *catalog.View) {
 	j := &s.jobs
 	j.mu.Lock()
@@ -271,7 +276,7 @@ func (s *Shipper) saveCatalog(t *target, view *catalog.View) {
 
 	j.mu.Unlock()
 	lost := s.audits.of(wire.MetadataGroup).Baseless
-	if current && !lost {
+	if current && !lost && !j.catalogs.isWholeDue(t) {
 		return
 	}
 
@@ -279,7 +284,12 @@ func (s *Shipper) saveCatalog(t *target, view *catalog.View) {
 	_, audited, _ := s.tracker.position(wire.MetadataGroup)
 	mayBeSaved := tookOver && audited && !lost
 	s.beginJob(wire.MetadataGroup, workCatalog, jobTimeout, func(ctx context.Context) error {
-		if !mayBeSaved || !t.hasCatalog(ctx, view) {
+		isSaved := false
+		if mayBeSaved {
+			newest, found := t.findCatalog(ctx, view)
+			isSaved = found && j.catalogs.takeOver(ctx, t, newest)
+		}
+		if !isSaved {
 			if err := s.uploadCatalog(ctx, t, view); err != nil {
 				return err
 			}
@@ -338,7 +348,7 @@ func catalogsDiffer(was, now *catalog.View) bool {
 // saveGroup uploads a snapshot of a group, and returns its key. That key must be chosen before the
 // snapshot is made, but the snapshot's log index is known only afterwards. So the key has the index
 // that was applied just before.
-func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID) (key string, _ error) {
+func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID) (key string, err error) {
 	// The keys order the catalogs. A node that has just restarted would choose one from its old
 	// state, and then store the present state under it. Settings brings its catalog up to date.
 	if id == wire.MetadataGroup {
@@ -351,33 +361,37 @@ func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID)
 	now := time.Now().UnixMilli()
 	e := records.Extent{Kind: records.KindSnapshot, Group: id, To: r.Applied, First: now, Last: now}
 	after := position{Group: id, Shipped: now, BaseAt: now}
-	var tied records.Ties
+	var size int64
+	export := func(to io.Writer) error {
+		counted := &byteio.CountingWriter{To: to}
+		header, err := s.host.Group(id).Export(ctx, counted)
+		after.Index, size = header.Index, counted.N
+		return err
+	}
+
 	if id != wire.MetadataGroup {
-		tied = s.tiesOfSnapshot(e)
+		tied := s.tiesOfSnapshot(e)
+		key = e.Key(t.lifeID)
+		err = t.putPiece(ctx, e, func(w *records.ObjectWriter) error { return w.Add(e, tied, export) })
 	} else {
-		tied.Parent = s.parentOfCatalog()
+		tied := records.Ties{Parent: s.parentOfCatalog()}
 		// A catalog has no revision, so the field carries its deletionMark. Readers find the
 		// deletions by that.
 		e.Revision = deletionMark(s.host.View())
 		e.To = s.catalogIndex(r.Applied)
+		var file bytes.Buffer
+		err = export(&file)
+		if err == nil {
+			key, err = s.jobs.catalogs.put(ctx, t, s.host.View().Level(), e, tied, file.Bytes())
+		}
 	}
-
-	var size int64
-	err := t.putPiece(ctx, e, func(w *records.ObjectWriter) error {
-		return w.Add(e, tied, func(to io.Writer) error {
-			counted := &byteio.CountingWriter{To: to}
-			header, err := s.host.Group(id).Export(ctx, counted)
-			after.Index, size = header.Index, counted.N
-			return err
-		})
-	})
 	if err != nil {
 		return "", fmt.Errorf("group %d: %w", id, err)
 	}
 	s.jobs.setSavedBytes(id, size)
 	s.audits.clearWork(id)
 	s.announce(ctx, t, []position{after})
-	return e.Key(t.lifeID), nil
+	return key, nil
 }
 
 // parentOfCatalog returns the parent hash for the next catalog.

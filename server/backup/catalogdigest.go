@@ -45,27 +45,22 @@ func (t *target) putCatalogDigest(ctx context.Context, key string, view *catalog
 	return putNamed(ctx, t.bucket, records.CatalogDigestKey(t.lifeID), digest)
 }
 
-// hasCatalog reports whether the newest saved catalog is known to be intact, and to equal view. It
-// reports false after any error, because saving the catalog again is always safe.
-func (t *target) hasCatalog(ctx context.Context, view *catalog.View) bool {
+// findCatalog returns the newest saved catalog, if its object is known to be intact, and to hold
+// view. It reports false after any error, because saving the catalog again is always safe.
+func (t *target) findCatalog(ctx context.Context, view *catalog.View) (_ piece, found bool) {
 	stored, err := fetch(ctx, t.bucket, records.CatalogDigestKey(t.lifeID), 0, sha256.Size)
 	if err != nil {
-		return false
+		return piece{}, false
 	}
 	r := readerOf(t.bucket, t.lifeID)
 	newest, found, err := r.newestSnapshot(ctx, wire.MetadataGroup)
 	if err != nil || !found {
-		return false
+		return piece{}, false
 	}
 	digest, err := catalogDigest(newest.object.Key, view)
 	if err != nil || !slices.Equal(digest, stored) {
-		return false
+		return piece{}, false
 	}
-
-	sections, err := r.indexOf(ctx, newest.object)
-	if err != nil {
-		return false
-	}
-	bad, err := badSections(ctx, r.bucket, newest.object.Key, sections)
-	return err == nil && len(bad) == 0
+	intact, _ := r.isIntact(ctx, newest.object)
+	return newest, intact
 }

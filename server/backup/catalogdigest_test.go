@@ -68,12 +68,12 @@ func TestCatalogIsSavedAgainUnlessTheNewestIsTheSame(t *testing.T) {
 		} {
 			c.wait(time.Second)
 			check(t, s.uploadCatalog(ctx, to, s.host.View()))
-			if !to.hasCatalog(ctx, s.host.View()) {
+			if _, found := to.findCatalog(ctx, s.host.View()); !found {
 				t.Fatal("the catalog is not recognized")
 			}
 			c.wait(time.Millisecond)
 			check(t, outdate(ctx))
-			if to.hasCatalog(ctx, s.host.View()) {
+			if _, found := to.findCatalog(ctx, s.host.View()); found {
 				t.Errorf("the catalog counts as saved after %s", name)
 			}
 		}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"sort"
 	"time"
@@ -35,6 +34,8 @@ type savedCatalog struct {
 	savedAt int64
 	// previous is the index of the catalog that was saved before this one, or 0 if that is unknown.
 	previous wire.Index
+	// parts has the objects in which it is stored, with those that it builds on.
+	parts []piece
 }
 
 // deletionMark returns a number that rises whenever a group is deleted, or a keyspace is set aside
@@ -84,16 +85,12 @@ func deletionCount(v *catalog.View) int64 {
 }
 
 func (r *Reader) readCatalog(ctx context.Context, p piece) (c savedCatalog, err error) {
-	var saved []byte
-	err = r.readPieces(ctx, []piece{p}, func(_ records.Extent, content io.Reader) (err error) {
-		c.previous = records.ParentHashIn(content).PreviousCatalog()
-		saved, err = io.ReadAll(io.LimitReader(content, 2*catalog.MaxState))
-		return err
-	})
+	file, err := r.readCatalogFile(ctx, p)
 	if err != nil {
 		return c, err
 	}
-	d, err := snapshotstream.NewDecoder(bytes.NewReader(saved))
+	c.previous, c.parts = file.previous, file.parts
+	d, err := snapshotstream.NewDecoder(bytes.NewReader(file.content))
 	if err == nil {
 		c.state, c.savedAt = d.Header().State, p.Last
 		c.View, err = catalog.ReadState(c.state.Index, d)

@@ -52,6 +52,7 @@
 //	gossip.go          how the nodes share that, and keep it over a restart
 //	pack.go            building and sending a pack
 //	base.go            large bases, and the snapshots of groups that are not keyspaces
+//	catalogwriter.go   saving a catalog whole, or as a diff
 //	catalogdigest.go   recognizing that the catalog is saved already
 //	configure.go       checking and storing the settings
 //	probe.go           checking that every node can use a place
@@ -133,6 +134,7 @@
 //	losses.go          the faults that no replay shows
 //	snapshots.go       finding the snapshots of the groups that are not keyspaces
 //	catalogs.go        the saved catalogs, and which one a moment has
+//	catalogparts.go    the objects that a saved catalog needs
 //	policy.go          a keyspace's saved access rules and settings
 //	bump.go            how far a restored revision must rise
 //	past.go            which names have had a keyspace with data

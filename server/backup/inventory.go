@@ -90,16 +90,7 @@ func (v *inventory) add(pieces ...piece) {
 	for _, p := range pieces {
 		if p.packed == nil && p.Kind != records.KindBegan {
 			id := records.HistoryID{Name: p.Name, Group: p.Group}
-			entry := records.InventoryEntry{
-				Kind:     p.Kind,
-				From:     p.From,
-				To:       p.To,
-				Revision: p.Revision,
-				First:    p.First,
-				Last:     p.Last,
-				Size:     p.object.Size,
-			}
-			v.entries[id] = append(v.entries[id], entry)
+			v.entries[id] = append(v.entries[id], entryOf(p))
 			changed[id] = true
 		}
 	}
@@ -163,8 +154,9 @@ func sortedEntries(entries []records.InventoryEntry) []records.InventoryEntry {
 		return cmp.Or(
 			cmp.Compare(a.Kind, b.Kind),
 			cmp.Compare(a.To, b.To),
-			cmp.Compare(a.From, b.From),
+			cmp.Compare(startOf(a.Kind, a.From), startOf(b.Kind, b.From)),
 			cmp.Compare(a.Last, b.Last),
+			cmp.Compare(a.First, b.First),
 		)
 	})
 	return slices.Compact(entries)
@@ -174,19 +166,37 @@ func sortedEntries(entries []records.InventoryEntry) []records.InventoryEntry {
 func (v *inventory) pieces(life wire.ClusterID, id records.HistoryID) []piece {
 	pieces := make([]piece, len(v.entries[id]))
 	for i, x := range v.entries[id] {
-		e := records.Extent{
-			Kind:     x.Kind,
-			Group:    id.Group,
-			Name:     id.Name,
-			From:     x.From,
-			To:       x.To,
-			Revision: x.Revision,
-			First:    x.First,
-			Last:     x.Last,
-		}
-		pieces[i] = piece{Extent: e, object: bucket.Object{Key: e.Key(life), Size: x.Size}}
+		pieces[i] = pieceOf(life, id, x)
 	}
 	return pieces
+}
+
+// entryOf returns the entry for a piece that is a whole object.
+func entryOf(p piece) records.InventoryEntry {
+	return records.InventoryEntry{
+		Kind:     p.Kind,
+		From:     p.From,
+		To:       p.To,
+		Revision: p.Revision,
+		First:    p.First,
+		Last:     p.Last,
+		Size:     p.object.Size,
+	}
+}
+
+// pieceOf is the reverse of entryOf.
+func pieceOf(life wire.ClusterID, id records.HistoryID, x records.InventoryEntry) piece {
+	e := records.Extent{
+		Kind:     x.Kind,
+		Group:    id.Group,
+		Name:     id.Name,
+		From:     x.From,
+		To:       x.To,
+		Revision: x.Revision,
+		First:    x.First,
+		Last:     x.Last,
+	}
+	return piece{Extent: e, object: bucket.Object{Key: e.Key(life), Size: x.Size}}
 }
 
 // put stores the inventory as a new part, and returns its key. It seals the part if the inventory

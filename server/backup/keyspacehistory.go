@@ -29,6 +29,8 @@ type piece struct {
 	after wire.Index
 	// unusable, if set, is the result of every attempt to read the piece (see withLost).
 	unusable error
+	// spare, unless it is zero, is a second object with the same catalog (see withSparesFolded).
+	spare bucket.Object
 }
 
 // keyspaceHistory is everything that the bucket holds of one group under one name. Restores, audits

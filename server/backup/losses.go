@@ -72,7 +72,10 @@ func (x *verification) lostPolicies(ctx context.Context, a *account) (results []
 		if !isPieceError(err) {
 			return err
 		}
-		results = append(results, Verdict{To: timeAt(p.Last), Bytes: p.size(), Err: err})
+		// The diffs of an unusable anchor all have its fault.
+		if len(results) == 0 || results[len(results)-1].Err != err {
+			results = append(results, Verdict{To: timeAt(p.Last), Bytes: p.size(), Err: err})
+		}
 		return nil
 	}
 	if a.catalogFault() != nil {

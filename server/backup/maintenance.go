@@ -582,10 +582,20 @@ func compareExtents(a, b records.Extent) int {
 	return cmp.Or(
 		cmp.Compare(a.Name, b.Name),
 		cmp.Compare(a.Kind, b.Kind),
-		cmp.Compare(a.From, b.From),
+		cmp.Compare(startOf(a.Kind, a.From), startOf(b.Kind, b.From)),
 		cmp.Compare(a.To, b.To),
 		cmp.Compare(a.Last, b.Last),
+		cmp.Compare(a.First, b.First),
 	)
+}
+
+// startOf returns the From of an extent as far as it counts for the order. That of a snapshot only
+// says how it is stored.
+func startOf(kind records.Kind, from wire.Index) wire.Index {
+	if kind == records.KindSnapshot {
+		return 0
+	}
+	return from
 }
 
 // extentOf returns the extent of an object with these sections. The list must not be empty.

@@ -204,7 +204,8 @@ func (p *plan) findCatalog(ctx context.Context) error {
 		return p.noCatalog
 	}
 	catalogs, newest := p.catalogs, p.newest
-	for _, fault := range p.skipped {
+	// The diffs of an unusable anchor all have its fault.
+	for _, fault := range slices.Compact(slices.Clone(p.skipped)) {
 		p.addFault(
 			wholeCluster,
 			fmt.Errorf("keyspaces, trust and revocations date from %s, because a later catalog cannot be used: %w",
@@ -223,7 +224,7 @@ func (p *plan) findCatalog(ctx context.Context) error {
 	}
 	p.catalog = atMoment
 
-	for _, fault := range faults {
+	for _, fault := range slices.Compact(faults) {
 		p.addFault(wholeCluster, fmt.Errorf("the list of keyspaces dates from %s, because a nearer catalog cannot be used: %w",
 			formatTime(p.catalog.savedAt), fault))
 	}

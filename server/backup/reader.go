@@ -99,6 +99,8 @@ type Reader struct {
 	usedInventory bool
 	// disordered has the histories whose times were out of order, by the inventory last used.
 	disordered map[records.HistoryID]bool
+	// anchors has the catalogs on which the last ones that were read build, the last used first.
+	anchors []readAnchorResult
 	// freeSpace replaces the query of the file system, in tests.
 	freeSpace func(dir string) (int64, error)
 	// isThorough is set by SetThorough.

@@ -190,7 +190,8 @@ func (history *keyspaceHistory) safelyExpired(
 //   - A deleted group follows the same rules until keep has passed since its end marker. Then all
 //     of its pieces expire.
 //   - The catalog keeps each snapshot that was the newest at some time within keep. Only that one
-//     has the settings of its time, and perhaps the last trusted CAs of a deleted keyspace.
+//     has the settings of its time, and perhaps the last trusted CAs of a deleted keyspace. It also
+//     keeps those that they build on (see keepAnchors).
 //   - Any other group keeps its newest snapshot, and the last one of each day within keep.
 func (history *keyspaceHistory) expired(deleted bool, now, keep int64) (expired []piece, due int64) {
 	x := expirySearch{now: now, keep: keep}
@@ -233,6 +234,7 @@ func (x *expirySearch) addSnapshots(history *keyspaceHistory) {
 	// upper bound on this delay.
 	markDelay := min(x.keep, dayMillis)
 	snapshots := history.ofKind(records.KindSnapshot)
+	expired := make([]bool, len(snapshots))
 	for i := 0; i+1 < len(snapshots); i++ {
 		p, next := snapshots[i], snapshots[i+1]
 		var keptUntil int64
@@ -244,6 +246,13 @@ func (x *expirySearch) addSnapshots(history *keyspaceHistory) {
 		if keptUntil > x.now {
 			x.dueAt(keptUntil)
 		} else {
+			expired[i] = true
+		}
+	}
+
+	keepAnchors(snapshots, expired)
+	for i, p := range snapshots {
+		if expired[i] {
 			x.expired = append(x.expired, p)
 		}
 	}

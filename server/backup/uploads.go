@@ -130,6 +130,10 @@ func (r *Reader) lostSnapshot(e records.Extent) piece {
 
 // snapshotIndex returns the index in a snapshot's header.
 func (r *Reader) snapshotIndex(ctx context.Context, p piece) (index wire.Index, _ error) {
+	if p.isDiff() {
+		c, err := r.readCatalog(ctx, p)
+		return c.state.Index, err
+	}
 	err := r.readPieces(ctx, []piece{p}, func(_ records.Extent, content io.Reader) error {
 		d, err := snapshotstream.NewDecoder(content)
 		if err != nil {

@@ -204,6 +204,12 @@ func (x *verification) verifyGroups(ctx context.Context, a *account) (results []
 		switch {
 		case id == wire.MetadataGroup:
 			v.Err = a.catalogFault()
+			if v.Err == nil {
+				v.Err = a.checkParts(ctx, a.newest.parts)
+				if v.Err != nil && !isFaultOfObject(v.Err) {
+					return nil, v.Err
+				}
+			}
 		case len(snapshots) > 0:
 			v.Err = a.readPieces(ctx, []piece{p}, discard)
 			if v.Err != nil && !isPieceError(v.Err) {

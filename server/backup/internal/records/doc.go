@@ -15,6 +15,7 @@
 //	objectwriter.go  writing an object: its sections, and their index
 //	object.go        reading one
 //	changes.go       the commands in a section
+//	catalogdiff.go   a catalog that is stored as its difference from an earlier one
 //	parenthash.go    the hash that ties a section to the history before it
 //	lastcommand.go   the last command of a section, for a node without the private key
 //

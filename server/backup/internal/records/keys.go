@@ -38,6 +38,12 @@ func SnapshotsFolder(life wire.ClusterID, id wire.GroupID) string {
 	return fmt.Sprintf("%s%d/", GroupsFolder(life), id)
 }
 
+// WholeCatalogPrefix returns the beginning of the keys of the catalog to which the diffs with a
+// From go back.
+func WholeCatalogPrefix(life wire.ClusterID, from wire.Index) string {
+	return fmt.Sprintf("%s%s-%d-%d-", SnapshotsFolder(life, wire.MetadataGroup), KindNames[KindSnapshot], from, from)
+}
+
 // Folder returns the folder of the history of a keyspace.
 func (id HistoryID) Folder(life wire.ClusterID) string {
 	return fmt.Sprintf("%s%d/", KeyspacesFolder(life, id.Name), id.Group)

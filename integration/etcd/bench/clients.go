@@ -124,6 +124,7 @@ type role int
 const (
 	theLeader role = iota
 	aFollower
+	theOtherFollower
 )
 
 // withClientOf calls f with a client that talks only to the member that has the role. It returns

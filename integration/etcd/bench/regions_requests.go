@@ -79,6 +79,8 @@ type requestLoad struct {
 	name, title string
 	at          role
 	traffic     traffic
+	// beside, if it has clients, runs meanwhile at theOtherFollower. Only its failures count.
+	beside traffic
 	// A round lasts this many round trips, and at least shortestRound.
 	roundTrips int
 	figures    []string
@@ -86,11 +88,35 @@ type requestLoad struct {
 
 const shortestRound = 500 * time.Millisecond
 
+// steadyPuts go to a follower, which may answer them before the leader has committed them. A read
+// at another node must then wait for them.
+var steadyPuts = traffic{kind: workload.Put, clients: 100, rate: 200}
+
 var cleanLoads = []requestLoad{
 	{
 		name: "put", title: "put at the leader, 1 client",
 		at: theLeader, traffic: traffic{kind: workload.Put, clients: 1},
 		roundTrips: 3, figures: []string{medianName},
+	},
+	{
+		name: "follower-put", title: "put at a follower, 1 client",
+		at: aFollower, traffic: traffic{kind: workload.Put, clients: 1},
+		roundTrips: 10, figures: []string{medianName},
+	},
+	{
+		name: "follower-puts", title: "put at a follower, 16 clients",
+		at: aFollower, traffic: traffic{kind: workload.Put, clients: 16},
+		roundTrips: 10, figures: []string{rateName, medianName, p99Name},
+	},
+	{
+		name: "follower-mixed", title: "read at a follower, 4 clients, beside 200 puts a second at the other",
+		at: aFollower, traffic: traffic{kind: workload.Get, clients: 4}, beside: steadyPuts,
+		roundTrips: 10, figures: []string{medianName, p99Name},
+	},
+	{
+		name: "leader-mixed", title: "read at the leader, 4 clients, beside 200 puts a second at a follower",
+		at: theLeader, traffic: traffic{kind: workload.Get, clients: 4}, beside: steadyPuts,
+		roundTrips: 10, figures: []string{medianName, p99Name},
 	},
 	{
 		name: "read", title: "read at a follower, 1 client",
@@ -152,20 +178,29 @@ func (w *world) atEachDistance(loads []requestLoad, lossPercent float64) (all []
 
 func (l requestLoad) over(p path) preparer {
 	length := max(time.Duration(l.roundTrips)*p.roundTrip(), shortestRound)
-	if l.traffic.rate > 0 {
+	if l.traffic.rate > 0 || l.beside.rate > 0 {
 		length = max(length, time.Second) // for the hundred requests that a p99 needs
 	}
 	return withoutSetup(func(ctx context.Context, m *meter) error {
-		return m.withClientOf(ctx, l.at, func(client *clientv3.Client) error {
-			// While the other system had its turn, flotilla's group may have fallen asleep, and TCP
-			// has shrunk its window. A request of each client undoes that.
-			loads := l.traffic.through(client)
-			if _, err := playTogether(ctx, 20*time.Millisecond, loads); err != nil {
-				return err
-			}
-			results, err := m.playFor(ctx, length, loads)
-			m.setWorst(results)
+		leader, err := m.leader(ctx)
+		if err != nil {
 			return err
-		})
+		}
+		loads := l.traffic.through(m.direct.of(leader + int(l.at)))
+		if l.beside.clients > 0 {
+			loads = append(loads, l.beside.through(m.direct.of(leader+int(theOtherFollower)))...)
+		}
+
+		// While the other system had its turn, flotilla's group may have fallen asleep, and TCP has
+		// shrunk its window. A request of each client undoes that.
+		if _, err := playTogether(ctx, 20*time.Millisecond, loads); err != nil {
+			return err
+		}
+		results, err := m.playFor(ctx, length, loads)
+		if err != nil {
+			return err
+		}
+		m.setWorst(results[:1])
+		return m.stillLeads(ctx, leader)
 	})
 }

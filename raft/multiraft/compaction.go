@@ -1,6 +1,7 @@
 package multiraft
 
 import (
+	"cmp"
 	"math"
 	"slices"
 	"sort"
@@ -20,7 +21,8 @@ import (
 
 // neededBytes is the most log that is kept for the outside reader, which names its position through
 // Config.NeededAfter. On a node with many groups that bound shrinks, but not below minNeededBytes.
-// That lets the reader stall for minutes if the group is busy, and for hours otherwise.
+// That lets the reader stall for minutes if the group is busy, and for hours otherwise. A large
+// state raises the bound (lagAllowance).
 const neededBytes, minNeededBytes = 256 << 20, 16 << 20
 
 // logSizes estimates how many bytes of log follow an index. It keeps a running total of the
@@ -122,14 +124,26 @@ func (w *worker) maxFollowerBytes(s *snapshots) int64 {
 	return max(s.bytes, tailsForFollowers*w.e.cfg.TailBytes)
 }
 
+// lagAllowance returns how many bytes of log are kept for a member or a reader that is away, and
+// that would otherwise need the whole of a large state again. With a fixed allowance, the cost of a
+// short absence would grow with the state. This one is no more than the log may grow between two
+// snapshots anyway. It is 0 for a state that is sent in a moment.
+func (s *snapshots) lagAllowance() int64 {
+	if s.bytes <= defaultSnapshotBytes {
+		return 0
+	}
+	return s.bytes / stateShare
+}
+
 // compact drops the log up to the newest snapshot, except for these entries:
 //
 //   - The tail, so that a follower that lags a little needs no snapshot. It is shorter if the log
 //     grows slowly (dueByAge).
 //   - Those that a responsive follower lacks, or will need after its snapshot has arrived.
+//   - Those that any other follower lacks, if they are few compared with the state.
 //   - Those after g.durableApplied. A machine with its own files restarts from that index, and
 //     would otherwise have to be restored from a snapshot at each start.
-//   - Those that Config.NeededAfter names, up to neededBytes.
+//   - Those that Config.NeededAfter names, up to a bound (limitForReader).
 //
 // If lowSpace is set, the disk is low on space: no tail stays, and no more than the size of the
 // state is kept for followers.
@@ -147,7 +161,7 @@ func (w *worker) compact(g *group, core *raft.Core, lowSpace bool) {
 	// applied, and durable in the state machine.
 	to := min(s.newest, s.applied, wire.Index(g.durableApplied.Load()))
 	if !lowSpace {
-		to = min(to, w.beforeTail(s), w.limitForReader(g))
+		to = min(to, w.beforeTail(s), w.limitForAbsent(g, core), w.limitForReader(g))
 	}
 
 	// floor is the last index before the part that may be kept for followers. Entries up to floor
@@ -194,13 +208,35 @@ func (w *worker) followerAllowance(s *snapshots, lowSpace bool) int64 {
 	return w.maxFollowerBytes(s)
 }
 
+// limitForAbsent returns the last index that a leader may drop, if the followers that do not respond
+// are to continue from the log. It gives up on one that lacks more than lagAllowance, so a node
+// that stays down costs nothing.
+func (w *worker) limitForAbsent(g *group, core *raft.Core) wire.Index {
+	s, limit := &g.snaps, wire.Index(wire.MaxNumber)
+	allowance := s.lagAllowance()
+	if allowance == 0 {
+		return limit
+	}
+	first, _ := w.e.cfg.Log.Bounds(g.id)
+	for _, f := range core.Status().Followers {
+		// A follower that has not answered this leader is taken to be where the leader was at its
+		// election. It may be a little behind that, so a tail is kept before its position too.
+		position := cmp.Or(f.Match, f.Next-1)
+		if lacks := s.log.after(position); position+1 >= first && lacks <= allowance {
+			limit = min(limit, position, s.log.before(lacks+w.tailBytes(s)))
+		}
+	}
+	return limit
+}
+
 // limitForReader returns the last index that may be dropped as far as the outside reader
 // (Config.NeededAfter) is concerned. That is the reader's position, or a later index if the reader
 // lags by more than its bound. Without a reader there is no limit.
 func (w *worker) limitForReader(g *group) wire.Index {
 	if w.e.cfg.NeededAfter != nil {
 		if index, needed := w.e.cfg.NeededAfter(g.id); needed {
-			return max(index, g.snaps.log.before(w.bytesPerGroup(neededBytes, minNeededBytes)))
+			allowance := max(w.bytesPerGroup(neededBytes, minNeededBytes), g.snaps.lagAllowance())
+			return max(index, g.snaps.log.before(allowance))
 		}
 	}
 	return wire.MaxNumber

@@ -115,3 +115,68 @@ func TestRaisedThresholdKeepsASlowLog(t *testing.T) {
 		}
 	}
 }
+
+// proposeMiB has that many MiB of commands applied in group 1, one for each entry.
+func proposeMiB(t testing.TB, n *node, mib int) (last wire.Index) {
+	t.Helper()
+	command := strings.Repeat("x", 1<<20)
+	for range mib {
+		last = mustPropose(t, n.engine, 1, command).Index
+		time.Sleep(time.Millisecond)
+	}
+	return last
+}
+
+// A member that was away costs what it has missed, and not the whole of a large state. That also
+// holds for a leader that has died, although its successor does not know where its log ends.
+func TestLogOfALargeStateWaitsForAnAbsentMember(t *testing.T) {
+	const stateMiB = 68 // The log is kept for 17 MiB, and a snapshot is due after about 16.
+	for name, tc := range map[string]struct {
+		leads               bool
+		missesMiB, restores int
+	}{
+		"a follower":              {missesMiB: 12},
+		"the leader":              {missesMiB: 12, leads: true},
+		"one that stays too long": {missesMiB: 20, restores: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c, _ := startSized(t, stateMiB<<20, 1)
+				absent := c.leader(1)
+				c.waitApplied(1, proposeMiB(t, absent, 8))
+				if !tc.leads {
+					absent = c.other(absent)
+				}
+				c.net.isolate(absent.id, true)
+				time.Sleep(5 * time.Second)
+
+				leader := c.leaderOf(1, c.others(absent.id)...)
+				last := proposeMiB(t, leader, tc.missesMiB)
+				if first := leader.firstIndex(1); first < 5 {
+					t.Fatalf("the log begins at %d, so it was not compacted", first)
+				}
+				c.net.isolate(absent.id, false)
+				c.waitApplied(1, last)
+				if got := absent.machines[1].restored(); got != tc.restores {
+					t.Errorf("the member got %d snapshots, want %d", got, tc.restores)
+				}
+			})
+		})
+	}
+}
+
+// A backup begins with a full copy, and then needs the log from where that copy began.
+func TestLogOfALargeStateWaitsLongerForItsReader(t *testing.T) {
+	needsAll := func(wire.GroupID) (wire.Index, bool) { return 0, true }
+	w := &worker{e: &Engine{cfg: Config{NeededAfter: needsAll}.withDefaults()}}
+	for stateMiB, keptMiB := range map[int64]wire.Index{1: 256, 1024: 256, 4096: 1024} {
+		const entries = 2000
+		g := &group{snaps: snapshots{bytes: stateMiB << 20}}
+		for index := range wire.Index(entries) {
+			g.snaps.log.add(index+1, 1<<20, 1)
+		}
+		if got := entries - w.limitForReader(g); got != keptMiB {
+			t.Errorf("a state of %d MiB keeps %d MiB of log, want %d", stateMiB, got, keptMiB)
+		}
+	}
+}

@@ -21,11 +21,11 @@ import (
 
 var (
 	diskMiB     = flag.Int("disk-mib", 1638, "disk: MiB of values that are put")
-	fillValue   = flag.Int("fill-value", 8192, "disk, large: bytes of a value")
-	fillClients = flag.Int("fill-clients", 64, "disk, large: clients that put")
+	fillValue   = flag.Int("fill-value", 8192, "disk, replace: bytes of a value")
+	fillClients = flag.Int("fill-clients", 64, "disk, replace: clients that put")
 	// etcd removes old logs after 30 s. The default of quietFor is longer, so that the disk space
 	// is measured after that removal.
-	quietFor = flag.Duration("still", 35*time.Second, "disk, large: time without writes to the disk after which the nodes count as done")
+	quietFor = flag.Duration("still", 35*time.Second, "disk: time without writes to the disk after which the nodes count as done")
 )
 
 // disk is the scenario that compares how flotilla and etcd, the two systems, use the disk. For each

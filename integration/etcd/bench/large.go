@@ -5,229 +5,305 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"syscall"
+	"regexp"
+	"strconv"
+	"sync"
 	"time"
 
 	"flotilla/integration/etcd/rig"
-	"flotilla/integration/internal/testbed"
+	"flotilla/internal/operator/workload"
 
-	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"golang.org/x/sync/errgroup"
 )
+
+// The scenario "large" looks for costs that grow with the size of a keyspace, or with time. It
+// fills a keyspace that is much larger than the nodes' memory, and then updates it at full speed,
+// beside watches, compactions and a backup. Midway it kills the leader.
+const largeName = "large"
 
 var (
-	largeMiB  = flag.Int("large-mib", 8192, "large: MiB of values in the keyspace")
-	memoryMiB = flag.Int("memory-mib", 1024, "large: --memory of each node")
+	largeMiB     = flag.Int("large-mib", 4096, "large: MiB of values in the keyspace")
+	largeObjects    = flag.Int("large-keys", 1_000_000, "large: keys in the keyspace")
+	largeWriters = flag.Int("large-clients", 100, "large: clients that compare and put")
+	largeFor     = flag.Duration("large-for", 20*time.Minute, "large: length of the load")
+	largeStep    = flag.Duration("large-step", time.Minute, "large: time between two lines, and between two compactions")
+	memoryMiB    = flag.Int("memory-mib", 1024, "large: --memory of each node of flotilla")
 )
 
-// largeKeyspace is the state of the scenario "large". That scenario measures whether a keyspace
-// that is much larger than the nodes' memory works, and what each of its steps costs.
-//
-// keys is the number of keys that fill writes. peakMiB is the most anonymous memory, which is
-// memory without a file behind it, that any node has had in any step.
+const (
+	// The keys are divided into largeParts, which are filled concurrently. Each part has
+	// watchesPerPart watches, and each key is in exactly one of them.
+	largeParts, watchesPerPart = 8, 4
+	// gaugeInterval is how often memory, disk space and the backup's lag are sampled.
+	gaugeInterval = time.Second
+)
+
+// The names of the figures of a step, besides those that all scenarios have.
+const (
+	nodeMemoryName  = "most MiB of a node"
+	nodeDiskName    = "most MiB on a disk"
+	nodeWrittenName = "bytes a node writes per request"
+	watchLagName    = "watches' p99 ms"
+	backupLagName   = "backup's lag s"
+	backupSizeName  = "backup's MiB"
+)
+
+var largeColumns = []string{
+	rateName, p99Name, slowestName, failedName, cpuName, nodeMemoryName, nodeDiskName, nodeWrittenName,
+	watchLagName, backupLagName, backupSizeName,
+}
+
+// largeKeyspace is the run of "large" on one system.
 type largeKeyspace struct {
 	*cluster
-	keys    int
-	peakMiB float64
+	system      string
+	load        *workload.Load
+	backup      largeBackup
+	compactions compactProgress
+
+	// mu keeps the nodes from being killed or started while they are measured.
+	mu sync.Mutex
+	// killed is what the process of the killed node had used.
+	killed usage
 }
 
-// large takes one large keyspace through its lifecycle: it is filled, a node crashes, a node loses
-// its disk, and half of it is removed.
+// large runs the systems that -only chooses, one after the other.
 func large(ctx context.Context) error {
-	var fs syscall.Statfs_t
-	if err := syscall.Statfs(*dir, &fs); err != nil {
+	chosen, err := regexp.Compile(*only)
+	if err != nil {
+		return fmt.Errorf("-only: %w", err)
+	}
+	var errs []error
+	for _, s := range tableSystems(nil) {
+		if !chosen.MatchString(s.name) {
+			continue
+		}
+		if s.Server == rig.Etcd {
+			s.Flags = append(s.Flags, "--quota-backend-bytes", strconv.FormatInt(ampleQuota(*largeMiB), 10))
+		} else {
+			s.Flags = append(s.Flags, "--memory", fmt.Sprint(*memoryMiB, "MiB"))
+		}
+		err := withCluster(ctx, s.Options, func(ctx context.Context, c *cluster) error {
+			return (&largeKeyspace{cluster: c, system: s.name}).run(ctx)
+		})
+		if err != nil {
+			err = fmt.Errorf("%s: %w", s.name, err)
+		}
+		errs = append(errs, err)
+	}
+	if len(errs) == 0 {
+		return fmt.Errorf("-only: no system matches %q", *only)
+	}
+	return errors.Join(errs...)
+}
+
+func (k *largeKeyspace) run(ctx context.Context) (err error) {
+	if _, err := k.prepareFill(ctx, *largeMiB); err != nil {
 		return err
 	}
-	free := int64(fs.Bavail) * int64(fs.Bsize) >> 20
-	// Each of the three replicas may take three times the size of the values. Both numbers are
-	// in MiB.
-	wanted := 3 * 3 * int64(*largeMiB)
-	if free < wanted {
-		fmt.Printf("-dir has %d MiB free, and three replicas may take %d: puts may be refused\n\n", free, wanted)
+	k.load, err = k.newUpdates()
+	if err != nil {
+		return err
+	}
+	defer k.load.Close()
+
+	began := time.Now()
+	if err := k.load.Prepare(ctx); err != nil {
+		return fmt.Errorf("fill: %w", err)
+	}
+	seconds := time.Since(began).Seconds()
+	fmt.Printf("%s: filled in %.1f s\n\n", k.system, seconds)
+	filledAt, err := k.revision(ctx)
+	if err := errors.Join(err, k.record("fill", sample{secondsName: seconds})); err != nil {
+		return err
 	}
 
-	return withCluster(
-		ctx,
-		options(rig.Flotilla, "--memory", fmt.Sprint(*memoryMiB, "MiB")),
-		func(ctx context.Context, c *cluster) (err error) {
-			k := &largeKeyspace{cluster: c}
-			k.keys, err = c.prepareFill(ctx, *largeMiB)
-			if err != nil {
-				return err
-			}
-			for _, step := range []func(context.Context) error{k.fill, k.restart, k.replace, k.compact} {
-				if err := step(ctx); err != nil {
-					return err
-				}
-			}
-			fmt.Printf("a node's anonymous memory was at most %.0f MiB, which is %.2f of its %d MiB\n",
-				k.peakMiB, k.peakMiB/float64(*memoryMiB), *memoryMiB)
-			return nil
-		},
-	)
+	k.backup, err = k.startBackup(ctx)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(k.playSteps(ctx), k.backup.stop()); err != nil {
+		return err
+	}
+	return k.check(ctx, filledAt)
 }
 
-// step runs work, and prints and records the time, memory and disk space that it took. work must
-// not start or end a node, because the memory of the nodes' processes is sampled meanwhile.
-func (k *largeKeyspace) step(name string, work func() error) error {
-	began := time.Now()
-	peak, err := peakDuring(100*time.Millisecond, k.maxAnonymousMiB, work)
-	seconds := time.Since(began).Seconds()
-	diskMiB, diskErr := k.meanDiskMiB()
-	if err := errors.Join(err, diskErr); err != nil {
-		return fmt.Errorf("%s: %w", name, err)
+// newUpdates returns the load, which is the transaction with which Kubernetes updates an object.
+func (k *largeKeyspace) newUpdates() (*workload.Load, error) {
+	var parts []workload.Tenant
+	for i := range largeParts {
+		part := k.pool.asOneTenant()[0]
+		part.Subprefix = fmt.Sprint(i, "/")
+		parts = append(parts, part)
 	}
-	k.peakMiB = max(k.peakMiB, peak)
-	fmt.Printf("%s: %.1f s; a node has at most %.0f MiB of anonymous memory, and then %.0f MiB on disk\n",
-		name, seconds, peak, diskMiB)
-	return k.record(name, sample{
-		"seconds":            seconds,
-		"most anonymous MiB": peak,
-		"MiB on disk":        diskMiB,
+	mix := workload.Mix{
+		Keys:       max(1, *largeObjects/largeParts),
+		ValueBytes: *largeMiB << 20 / *largeObjects,
+		Watches:    watchesPerPart,
+		Requests:   []workload.Request{{Kind: workload.Update, Rate: 1}},
+	}
+	return workload.New(workload.Config{Mix: mix, Prefix: keyPrefix, Clients: *largeWriters, Timeout: rig.Timeout}, parts)
+}
+
+func (k *largeKeyspace) revision(ctx context.Context) (revision int64, err error) {
+	err = rig.Eventually(ctx, func(ctx context.Context) error {
+		r, err := k.root.Get(ctx, loadPrefix)
+		if err == nil {
+			revision = r.Header.Revision
+		}
+		return err
 	})
+	return revision, err
+}
+
+// playSteps runs the load, and the outage beside its second half.
+func (k *largeKeyspace) playSteps(ctx context.Context) error {
+	fmt.Print(tableLine(append([]string{k.system + ", until"}, largeColumns...)), "|---|")
+	for range largeColumns {
+		fmt.Print("--:|")
+	}
+	fmt.Println()
+
+	var back sample
+	all, running := errgroup.WithContext(ctx)
+	all.Go(func() error {
+		steps := max(1, int(*largeFor / *largeStep))
+		for i := range steps {
+			profile := fmt.Sprint(largeName, ".", k.system, i+1)
+			if i == steps/2 {
+				profile = "" // A profile would end with its node.
+				all.Go(func() (err error) {
+					back, err = k.outage(running)
+					return err
+				})
+			}
+			if err := k.playStep(running, time.Duration(i+1)**largeStep, profile); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if err := all.Wait(); err != nil {
+		return err
+	}
+	fmt.Printf("\n%s: after kill -9 and %v, the former leader served in %.1f s, and caught up in %.1f s\n",
+		k.system, downTime(), back[servesName], back[caughtUpName])
+	return k.record("restart", back)
+}
+
+// playStep runs the load for one step, and prints its line. The step begins with a compaction up to
+// the beginning of the step before.
+func (k *largeKeyspace) playStep(ctx context.Context, until time.Duration, profile string) error {
+	figures := sample{}
+	before, err := k.used()
+	if err != nil {
+		return err
+	}
+	endProfiles := k.profile(profile)
+	var played workload.Result
+	_, err = peakDuring(gaugeInterval, func() (float64, error) { return 0, k.raisePeaks(ctx, figures) }, func() error {
+		var both errgroup.Group
+		both.Go(func() error { return k.compact(ctx) })
+		both.Go(func() (err error) {
+			played, err = k.load.Play(ctx, *largeStep)
+			return err
+		})
+		return both.Wait()
+	})
+	after, usageErr := k.used()
+	if err := errors.Join(err, usageErr, endProfiles()); err != nil {
+		return err
+	}
+
+	requests := float64(max(1, played.All.Count))
+	figures[rateName] = played.Rate()
+	figures[p99Name] = inMs(played.All.P99)
+	figures[slowestName] = inMs(played.All.Max)
+	figures[failedName] = float64(played.Failed)
+	figures[watchLagName] = inMs(played.Events.P99)
+	figures[cpuName] = (after.cpuSeconds - before.cpuSeconds) * 1e6 / requests
+	figures[nodeWrittenName] = (after.writtenMiB - before.writtenMiB) * (1 << 20) / requests / float64(k.Nodes)
+
+	cells := []string{until.String()}
+	for _, name := range largeColumns {
+		cells = append(cells, rounded(figures[name]))
+	}
+	fmt.Print(tableLine(cells))
+	for cause, n := range played.Causes {
+		fmt.Printf("  %d failed: %s\n", n, cause)
+	}
+	return k.record("until "+until.String(), figures)
+}
+
+// compact makes a turn of compacting. It tries again, because an attempt fails if its node is
+// killed.
+func (k *largeKeyspace) compact(ctx context.Context) error {
+	return rig.Eventually(ctx, func(ctx context.Context) error {
+		progress := k.compactions
+		err := k.compactTurn(ctx, &progress)
+		if err != nil && !errors.Is(err, rpctypes.ErrCompacted) {
+			return err
+		}
+		k.compactions = progress
+		return nil
+	})
+}
+
+// used returns the CPU time and the writes of all processes that the nodes have had.
+func (k *largeKeyspace) used() (usage, error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	u, err := k.usage()
+	u.cpuSeconds += k.killed.cpuSeconds
+	u.writtenMiB += k.killed.writtenMiB
+	return u, err
+}
+
+// raisePeaks samples the gauges, and keeps the highest value of each in peaks.
+func (k *largeKeyspace) raisePeaks(ctx context.Context, peaks sample) error {
+	raise := func(name string, value float64) { peaks[name] = max(peaks[name], value) }
+	raise(backupLagName, k.backup.lag(ctx).Seconds())
+	backupMiB, err := folderMiB(k.backupDir())
+	if err != nil {
+		return err
+	}
+	raise(backupSizeName, backupMiB)
+
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, m := range k.Members {
+		u, usageErr := usageOf([]*rig.Member{m})
+		diskMiB, diskErr := folderMiB(m.Data)
+		if err := errors.Join(usageErr, diskErr); err != nil {
+			return err
+		}
+		raise(nodeMemoryName, u.anonymousMiB)
+		raise(nodeDiskName, diskMiB)
+	}
+	return nil
+}
+
+// check compares the keys and the events with the acknowledged writes. A write that has failed may
+// or may not have an event, and could so hide a missing one. But each write that has taken effect
+// has made one revision since filledAt, which gives the exact number.
+func (k *largeKeyspace) check(ctx context.Context, filledAt int64) error {
+	checked, err := k.load.Check(ctx)
+	if err != nil {
+		return err
+	}
+	revision, err := k.revision(ctx)
+	if err != nil {
+		return err
+	}
+	if checked.Events != revision-filledAt {
+		return fmt.Errorf("the watches got %d events for %d revisions", checked.Events, revision-filledAt)
+	}
+	fmt.Printf("%s: all %d keys and %d events are right\n\n", k.system, checked.Keys, checked.Events)
+	return nil
 }
 
 func (k *largeKeyspace) record(name string, figures sample) error {
-	return record(
-		subject{
-			Scenario: "large",
-			Load:     name,
-			Setting:  fmt.Sprint(*largeMiB, " MiB"),
-			System:   k.Server.Name,
-		},
-		figures,
-	)
-}
-
-// maxAnonymousMiB returns the anonymous memory of the node that has the most. Mapped files do not
-// count, because the kernel can drop their pages.
-func (k *largeKeyspace) maxAnonymousMiB() (peak float64, err error) {
-	for _, m := range k.Members {
-		now, err := anonymousMiB(m.Pid())
-		if err != nil {
-			return 0, err
-		}
-		peak = max(peak, now)
-	}
-	return peak, nil
-}
-
-// fill puts all keys, in ten equal parts. It measures the rate of each part, to show whether puts
-// slow down as the keyspace grows.
-func (k *largeKeyspace) fill(ctx context.Context) error {
-	rates := make([]float64, min(10, k.keys))
-	err := k.step("fill", func() (err error) {
-		for i := 0; i < len(rates) && err == nil; i++ {
-			rates[i], err = k.putKeys(ctx, i*k.keys/len(rates), (i+1)*k.keys/len(rates))
-		}
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	first, last := rates[0], rates[len(rates)-1]
-	fmt.Printf("puts/s in each tenth: %.0f; the last is %.2f of the first\n", rates, last/first)
-	return k.record("puts a second", sample{"first tenth": first, "last tenth": last})
-}
-
-// restart kills the leader, starts it again, and times how long it takes to serve. This step comes
-// right after the last put, so that the node has a log to replay.
-func (k *largeKeyspace) restart(ctx context.Context) error {
-	leader, err := k.leader(ctx)
-	if err != nil {
-		return err
-	}
-	m := k.Members[leader]
-	if err := errors.Join(m.Kill(), m.Start()); err != nil {
-		return err
-	}
-	return k.awaitReturn(ctx, "restart after kill -9", m)
-}
-
-// replace starts a node again with an empty directory, and times its return.
-func (k *largeKeyspace) replace(ctx context.Context) error {
-	m := k.Members[0]
-	if err := k.Rejoin(m); err != nil {
-		return err
-	}
-	return k.awaitReturn(ctx, "replace a replica", m)
-}
-
-// awaitReturn times a node that has just been started, until it serves.
-func (k *largeKeyspace) awaitReturn(ctx context.Context, name string, m *rig.Member) error {
-	// The timeout grows by a second for every 4 MiB of the keyspace.
-	ctx, cancel := context.WithTimeout(ctx, rig.Timeout+time.Duration(*largeMiB)*time.Second/4)
-	defer cancel()
-	// Connect to this node alone, without a user or password.
-	client, err := k.Connect("", "", rig.Default, m.Addr)
-	if err != nil {
-		return err
-	}
-	defer client.Close()
-
-	err = k.step(name, func() error {
-		if err := m.WaitReady(ctx); err != nil {
-			return err
-		}
-		for {
-			err := checkServes(ctx, m, client, k.keys, *largeMiB)
-			if err == nil || !testbed.Sleep(ctx, 50*time.Millisecond) {
-				return err
-			}
-		}
-	})
-	if err != nil {
-		return err
-	}
-	return wantKeys(ctx, client, k.keys)
-}
-
-// checkServes returns nil if node m is back: it is ready, which includes that its replicas vote,
-// and it has the last of the keys. mib is the size of all values.
-func checkServes(ctx context.Context, m *rig.Member, client *clientv3.Client, keys, mib int) error {
-	if _, err := m.Get(ctx, "/readyz"); err != nil {
-		return err
-	}
-	// The read below is not proof enough, because a node without a replica could pass it on to
-	// another node. So also require that the node's files hold nine tenths of the data.
-	if diskMiB, err := meanDiskMiB(m); err != nil || diskMiB < float64(mib)*0.9 {
-		return errors.Join(fmt.Errorf("node %d has only %.0f MiB on disk", m.ID, diskMiB), err)
-	}
-	r, err := client.Get(ctx, key(keys-1))
-	if err == nil && r.Count != 1 {
-		return errors.New("the last key is missing")
-	}
-	return err
-}
-
-// compact deletes the first half of the keys, and compacts. Without the deletion there would be no
-// history to remove. It then measures how long the nodes go on writing to their files, which they
-// shrink in the background.
-func (k *largeKeyspace) compact(ctx context.Context) error {
-	const atOnce = 1000
-	gone := k.keys / 2
-	err := k.step("delete half and compact", func() error {
-		ctx, cancel := context.WithTimeout(ctx, 10*rig.Timeout)
-		defer cancel()
-		for first := 0; first < gone; first += atOnce {
-			_, err := k.root.Delete(ctx, key(first), clientv3.WithRange(key(min(gone, first+atOnce))))
-			if err != nil {
-				return err
-			}
-		}
-		return k.compactAll(ctx)
-	})
-	if err != nil {
-		return err
-	}
-
-	var busy time.Duration
-	err = k.step("wait for the files", func() (err error) {
-		busy, err = k.awaitDiskIdle(ctx)
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	fmt.Printf("the nodes wrote for %.1f s after the compaction\n", busy.Seconds())
-	return wantKeys(ctx, k.root, k.keys-gone)
+	size := fmt.Sprintf("%d keys, %d MiB", *largeObjects, *largeMiB)
+	return record(subject{Scenario: largeName, Load: name, Setting: setting(size), System: k.system}, figures)
 }

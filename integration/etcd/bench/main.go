@@ -60,7 +60,7 @@ var scenarios = []scenario{
 	{"cuts", cuts},
 	{hungName, hung},
 	{regionsName, regions},
-	{"large", large},
+	{largeName, large},
 	{"growth", growth},
 	{"replace", onFlotilla(replacement)},
 	{"print", printTables},
@@ -70,7 +70,7 @@ var scenarios = []scenario{
 // onlyByName lists the scenarios that run only if the command line names them. They need root, much
 // time or disk space, another program, or the results of other runs.
 var onlyByName = []string{
-	disksName, widthName, "fleets", "sizing", besideName, "loss", "cuts", hungName, regionsName, "large", "growth",
+	disksName, widthName, "fleets", "sizing", besideName, "loss", "cuts", hungName, regionsName, largeName, "growth",
 	"replace", "print", "chart",
 }
 
@@ -143,9 +143,10 @@ func parseArguments() (chosen []scenario) {
 		*rounds, *cutsAtOnce, *connections, *timedRequests, *neighbours, *longListKeys, *saturateKeys, *leasesEach,
 		*fleetSize, *fleetKeys, *fleetRate, *sizingTenants,
 		*noisyClients, *noisyMiB, *importMiB, *importValue,
-		*diskMiB, *fillValue, *fillClients, *largeMiB, *memoryMiB, *replaceMiB, *replaceRate,
+		*diskMiB, *fillValue, *fillClients, *replaceMiB, *replaceRate,
+		*largeMiB, *largeObjects, *largeWriters, *memoryMiB,
 	)
-	leastTime := min(*sizingFor, *sizingEvery, *duration, *quietFor, *window, *resumeWarmUp)
+	leastTime := min(*sizingFor, *sizingEvery, *duration, *quietFor, *window, *resumeWarmUp, *largeFor, *largeStep)
 	if leastCount < 1 || leastTime <= 0 || !(*scale > 0) || *saturateFor < 0 {
 		log.Fatal("counts, sizes and times must be positive")
 	}
@@ -174,6 +175,9 @@ func parseArguments() (chosen []scenario) {
 	}
 	if *withAuth && slices.Contains(flag.Args(), besideName) {
 		log.Fatal("beside works only without -auth")
+	}
+	if (*withAuth || *cloud) && slices.Contains(flag.Args(), largeName) {
+		log.Fatal("large works only without -auth and -cloud")
 	}
 	if len(chosen) == 0 {
 		return slices.DeleteFunc(scenarios, func(s scenario) bool {

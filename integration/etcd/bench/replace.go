@@ -150,6 +150,24 @@ func (c *cluster) awaitReplica(ctx context.Context, keys int) (seconds float64, 
 	return seconds, checkServes(ctx, m, client, keys, *replaceMiB)
 }
 
+// checkServes returns nil if node m is back: it is ready, which includes that its replicas vote,
+// and it has the last of the keys. mib is the size of all values.
+func checkServes(ctx context.Context, m *rig.Member, client *clientv3.Client, keys, mib int) error {
+	if _, err := m.Get(ctx, "/readyz"); err != nil {
+		return err
+	}
+	// The read below is not proof enough, because a node without a replica could pass it on to
+	// another node. So also require that the node's files hold nine tenths of the data.
+	if diskMiB, err := meanDiskMiB(m); err != nil || diskMiB < float64(mib)*0.9 {
+		return errors.Join(fmt.Errorf("node %d has only %.0f MiB on disk", m.ID, diskMiB), err)
+	}
+	r, err := client.Get(ctx, key(keys-1))
+	if err == nil && r.Count != 1 {
+		return errors.New("the last key is missing")
+	}
+	return err
+}
+
 func (c *cluster) recordReplacement(load string, figures sample) error {
 	return record(
 		subject{

@@ -208,9 +208,9 @@ func (w *worker) followerAllowance(s *snapshots, lowSpace bool) int64 {
 	return w.maxFollowerBytes(s)
 }
 
-// limitForAbsent returns the last index that a leader may drop, if the followers that do not respond
-// are to continue from the log. It gives up on one that lacks more than lagAllowance, so a node
-// that stays down costs nothing.
+// limitForAbsent returns the last index that a leader may drop, if silent followers are to continue
+// from the log. It gives up on one that lacks more than lagAllowance, so a node that stays down
+// costs nothing.
 func (w *worker) limitForAbsent(g *group, core *raft.Core) wire.Index {
 	s, limit := &g.snaps, wire.Index(wire.MaxNumber)
 	allowance := s.lagAllowance()

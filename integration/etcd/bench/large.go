@@ -24,7 +24,7 @@ const largeName = "large"
 
 var (
 	largeMiB     = flag.Int("large-mib", 4096, "large: MiB of values in the keyspace")
-	largeObjects    = flag.Int("large-keys", 1_000_000, "large: keys in the keyspace")
+	largeObjects = flag.Int("large-keys", 1_000_000, "large: keys in the keyspace")
 	largeWriters = flag.Int("large-clients", 100, "large: clients that compare and put")
 	largeFor     = flag.Duration("large-for", 20*time.Minute, "large: length of the load")
 	largeStep    = flag.Duration("large-step", time.Minute, "large: time between two lines, and between two compactions")

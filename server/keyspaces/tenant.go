@@ -1,7 +1,6 @@
 package keyspaces
 
 import (
-	"cmp"
 	"runtime"
 	"sync"
 	"time"
@@ -74,9 +73,10 @@ func (ts *tenants) of(id flotilla.GroupID) *Tenant {
 
 // SetBusyWriteTime sets how long the writes of busy keyspaces should take while keyspaces compete
 // for saturated processors. A longer time gives them a higher rate, and a shorter one gives quiet
-// keyspaces quicker answers. The default, for which 0 stands too, is 5 ms.
+// keyspaces quicker answers. The default, for which 0 stands too, follows what a write costs on
+// this machine, and lies between 5 and 20 ms.
 func (n *Node) SetBusyWriteTime(target time.Duration) {
-	n.tenants.scheduler.SetWriteTime(cmp.Or(max(target, 0), fair.DefaultWriteTime))
+	n.tenants.scheduler.SetWriteTime(max(target, 0))
 }
 
 // newShare returns the lanes of keyspace id, and tells each what its requests wait for.

@@ -75,7 +75,6 @@ func New(processors int, saturated func() bool) *Scheduler {
 		started:   time.Now(),
 	}
 	s.window.Store(unlimited)
-	s.SetWriteTime(DefaultWriteTime)
 	return s
 }
 
@@ -105,13 +104,13 @@ func (s *Scheduler) currentWindow() int64 {
 func (s *Scheduler) adjust(since time.Duration) {
 	window := s.window.Load()
 	saturated := s.saturated()
-	s.steering.steer(saturated, s.minWindow)
+	s.steering.steer(saturated, since, s.minWindow)
 	switch {
 	case since > activeFor:
 		// saturated covers the whole time since the last poll. That was so long ago that the answer
 		// says little about the present load.
 		window = unlimited
-		s.steering.resize(0)
+		s.steering.forget()
 	case saturated:
 		window = s.minWindow
 	case window < maxWindow:

@@ -55,9 +55,11 @@ func (l *Lane) Enter(ctx context.Context, weight int64) error {
 func (l *Lane) Leave(weight int64) { l.leave(l, weight) }
 
 // NoteWrite records the success of a write of this weight that the lane has admitted at the time
-// began. Only the writes of busy keyspaces steer the window.
+// began. All writes count for the node's rate, but only the times of busy keyspaces steer the
+// window.
 func (l *Lane) NoteWrite(began time.Time, weight int64) {
 	s := l.share.scheduler
+	s.steering.allWrites.Add(1)
 	if busyAt := l.busyAt.Load(); busyAt == 0 || s.now()-busyAt >= int64(pollInterval) {
 		return
 	}

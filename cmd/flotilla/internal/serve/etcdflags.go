@@ -12,7 +12,6 @@ import (
 	"flotilla"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/util/fair"
 	"flotilla/server/etcd"
 	"flotilla/server/keyspaces"
 
@@ -48,9 +47,10 @@ func etcdFlags() []cli.Flag {
 		cmdline.Text("etcd-keyspace-connections", strconv.Itoa(d.KeyspaceConnections),
 			"at most `N` connections per keyspace"),
 		cmdline.Text("etcd-keyspace-writes", "0", "`N` writes per keyspace go to the log at a time, and the rest wait; 0: no limit; use the setting write-rate instead"),
-		cmdline.Text("etcd-busy-write-time", fair.DefaultWriteTime.String(),
+		cmdline.Text("etcd-busy-write-time", "",
 			"while keyspaces compete for the CPUs, hold busy ones back so that their writes take this `DURATION`; "+
-				"more gives them a higher rate, and less gives quiet keyspaces quicker answers"),
+				"more gives them a higher rate, and less gives quiet keyspaces quicker answers "+
+				"(default: 5ms to 20ms, by what a write costs on this machine)"),
 		cmdline.Text("etcd-keyspace-requests", strconv.Itoa(d.KeyspaceRequests),
 			"at most `N` concurrent requests per keyspace"),
 		cmdline.Text("etcd-keyspace-streams", strconv.Itoa(d.KeyspaceStreams), "at most `N` streams per keyspace"),
@@ -89,6 +89,14 @@ func readRequestBytes(s *cmdline.Settings) int {
 
 func readTxnOps(s *cmdline.Settings) int { return int(s.Number("etcd-max-txn-ops", 1, 1<<20)) }
 
+// readBusyWriteTime returns 0 if the node is to derive the time.
+func readBusyWriteTime(s *cmdline.Settings) time.Duration {
+	if s.Text("etcd-busy-write-time") == "" {
+		return 0
+	}
+	return s.Duration("etcd-busy-write-time", time.Millisecond, time.Second)
+}
+
 // etcdOptions say how a node serves etcd's API.
 type etcdOptions struct {
 	// addr is the address to listen on. If it is empty, the function listen is called to open the
@@ -113,7 +121,7 @@ func readEtcdOptions(s *cmdline.Settings) etcdOptions {
 	o := etcdOptions{
 		advertise:     s.Address("etcd-advertise"),
 		retention:     readRetention(s),
-		busyWriteTime: s.Duration("etcd-busy-write-time", time.Millisecond, time.Second),
+		busyWriteTime: readBusyWriteTime(s),
 		config: etcd.Config{
 			ProgressInterval: s.Duration("etcd-watch-progress-interval", 100*time.Millisecond, 24*time.Hour),
 			SlowRequest:      s.Duration("etcd-slow-request-threshold", time.Millisecond, time.Hour),

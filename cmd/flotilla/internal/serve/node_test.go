@@ -16,16 +16,21 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// writeTimeOf returns the target of a share's scheduler. It reads the field, because the target has
+// writeTimeOf returns the fixed target of a share's scheduler. It reads the field, because the target has
 // an effect only while the real processors are saturated.
 func writeTimeOf(share *fair.Share) time.Duration {
 	scheduler := reflect.ValueOf(share).Elem().FieldByName("scheduler").Elem()
-	target := scheduler.FieldByName("steering").FieldByName("target")
+	target := scheduler.FieldByName("steering").FieldByName("fixed")
 	return time.Duration(target.FieldByName("v").Int())
 }
 
 func TestBusyWriteTimeReachesTheScheduler(t *testing.T) {
-	const want = 17 * time.Millisecond
+	t.Run("given", func(t *testing.T) { checkWriteTime(t, 17*time.Millisecond, "--etcd-busy-write-time", "17ms") })
+	t.Run("derived", func(t *testing.T) { checkWriteTime(t, 0) })
+}
+
+// checkWriteTime starts a node with flags, and checks its fixed target.
+func checkWriteTime(t *testing.T, want time.Duration, flags ...string) {
 	ca, err := pki.CreateCA("test")
 	must(t, err)
 	bundle, err := ca.IssueNode("test", 1, []string{"127.0.0.1"}, pki.NodeValidity)
@@ -40,7 +45,7 @@ func TestBusyWriteTimeReachesTheScheduler(t *testing.T) {
 	})
 	app := &cli.App{Commands: []*cli.Command{{Name: "serve", Flags: Flags(), Action: read}}}
 	base := testenv.PortBlock(t)
-	_, err = cmdline.Run(t.Context(), app, []string{
+	_, err = cmdline.Run(t.Context(), app, append([]string{
 		"flotilla", "serve", "--bootstrap",
 		"--cluster", "test",
 		"--node-id", "1",
@@ -49,8 +54,7 @@ func TestBusyWriteTimeReachesTheScheduler(t *testing.T) {
 		"--listen", fmt.Sprint("127.0.0.1:", base),
 		"--http", fmt.Sprint("127.0.0.1:", base+1),
 		"--etcd-listen", fmt.Sprint("127.0.0.1:", base+2), "--etcd-tls",
-		"--etcd-busy-write-time", want.String(),
-	})
+	}, flags...))
 	must(t, err)
 
 	n, err := startNode(t.Context(), o, slog.New(slog.DiscardHandler))

@@ -26,7 +26,7 @@ const noiseVariable = "BENCH_NOISE_AT"
 // noiseSpec tells a process which noise to make, and where.
 type noiseSpec struct {
 	// Kind is "writer", "lister", or "guesser", which floods the server with guessed passwords. The
-	// scenario "beside" has "crowd", "crowds" and "large".
+	// scenario "beside" has "crowd", "crowds" and "large". The flag -half-speed has throttleKind.
 	Kind      string
 	Endpoints []string
 	// Certificate is the directory of the client's certificate. It is empty without TLS.
@@ -44,13 +44,10 @@ func (c *cluster) noiseFromSubprocess(
 	if c.Secure {
 		spec.Certificate = c.AdminCertificate()
 	}
-	encoded, err := json.Marshal(spec)
+	cmd, err := spec.command(ctx)
 	if err != nil {
 		return 0, err
 	}
-
-	cmd := exec.CommandContext(ctx, "/proc/self/exe", os.Args[1:]...)
-	cmd.Env = append(os.Environ(), noiseVariable+"="+string(encoded))
 	out, err := testbed.Output(cmd)
 	if err != nil {
 		return 0, err
@@ -58,12 +55,26 @@ func (c *cluster) noiseFromSubprocess(
 	return strconv.ParseFloat(out, 64)
 }
 
-// makeNoise is the main function of the process that noiseFromSubprocess starts. encoded is the
-// value of noiseVariable. makeNoise prints its requests per second.
+// command returns a second process of this program, which will make the noise.
+func (spec noiseSpec) command(ctx context.Context) (*exec.Cmd, error) {
+	encoded, err := json.Marshal(spec)
+	if err != nil {
+		return nil, err
+	}
+	cmd := exec.CommandContext(ctx, "/proc/self/exe", os.Args[1:]...)
+	cmd.Env = append(os.Environ(), noiseVariable+"="+string(encoded))
+	return cmd, nil
+}
+
+// makeNoise is the main function of the process that noiseSpec.command returns. encoded is the
+// value of noiseVariable. A busy tenant prints its requests per second.
 func makeNoise(ctx context.Context, encoded string) error {
 	var spec noiseSpec
 	if err := json.Unmarshal([]byte(encoded), &spec); err != nil {
 		return fmt.Errorf("%s: %w", noiseVariable, err)
+	}
+	if spec.Kind == throttleKind {
+		return throttle(ctx)
 	}
 	l, err := spec.load(ctx)
 	if err != nil {

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"strings"
 	"time"
 
 	"flotilla/integration/etcd/rig"
@@ -32,6 +33,8 @@ var (
 //
 //   - Each machine gets a network namespace, and packets between the namespaces are delayed.
 //   - Each machine gets a disk of its own: ext4 on a slow device (package slowdisk).
+//
+// The flag -half-speed imitates slower CPUs (throttle.go).
 type site struct {
 	// places has the network of each machine. Place.Do runs a function in that network.
 	places []rig.Place
@@ -75,6 +78,10 @@ func (s *site) probeAndRun(f func(*site) error) (err error) {
 	}
 	fmt.Printf("Without load, a sync takes %.2f ms and a round trip between nodes %.2f ms.\n",
 		inMs(s.syncTime), inMs(s.roundTrip))
+	if *halfSpeed {
+		s.setting = strings.TrimPrefix(s.setting+", half speed", ", ")
+		return atHalfSpeed(func() error { return f(s) })
+	}
 	return f(s)
 }
 

@@ -16,8 +16,8 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// writeTimeOf returns the fixed target of a share's scheduler. It reads the field, because the target has
-// an effect only while the real processors are saturated.
+// writeTimeOf returns the fixed target of a share's scheduler. It reads the field, because the
+// target has an effect only while the real processors are saturated.
 func writeTimeOf(share *fair.Share) time.Duration {
 	scheduler := reflect.ValueOf(share).Elem().FieldByName("scheduler").Elem()
 	target := scheduler.FieldByName("steering").FieldByName("fixed")

@@ -422,8 +422,10 @@ func TestCheckersFindViolations(t *testing.T) {
 		},
 		{
 			"read without what only a follower has committed", "I14 linearizable read",
-			history(oneOnDisk, stored(2, entries(1, 1)), state(2, raft.Follower, 1, 1), readRequested(1, 7), readDone(1, 7, 1)),
-			history(oneOnDisk, stored(2, entries(1, 1)), state(2, raft.Follower, 1, 1), readRequested(1, 7), readDone(1, 7, 0)),
+			history(oneOnDisk, stored(2, entries(1, 1)), state(2, raft.Follower, 1, 1),
+				readRequested(1, 7), readDone(1, 7, 1)),
+			history(oneOnDisk, stored(2, entries(1, 1)), state(2, raft.Follower, 1, 1),
+				readRequested(1, 7), readDone(1, 7, 0)),
 			"1 was committed when it was asked",
 		},
 		{

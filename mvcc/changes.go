@@ -130,6 +130,9 @@ type SliceQuery struct {
 	// Wants reports whether a change belongs in the slice (event), and whether its Event.Prev is to
 	// be set (prev). It must not keep key.
 	Wants func(key []byte, deleted bool) (event, prev bool)
+	// PrefetchPrev says that Wants asks for nearly every Event.Prev. In a large file, their reads
+	// are then started together.
+	PrefetchPrev bool
 	// Ranges, if set, are the only keys that the reader is interested in. Machine.Slice then tries
 	// to find their changes through the index, and to leap over those of all other keys (leap.go).
 	// If that succeeds, it sets Slice.Leapt. If it would take too long, the result is an ordinary
@@ -191,9 +194,26 @@ func (m *Machine) Slice(q SliceQuery) (Slice, error) {
 		}
 		if s.Leapt {
 			d.eachRecordAt(found, filler.add)
-		} else {
-			d.eachChange(s, filler.start, oldest, through, filler.add)
+			return
 		}
+		if q.PrefetchPrev && d.data.Stored.IsLarge() {
+			d.prefetchPrevious(filler.start, through, q.MaxBytes)
+		}
+		d.eachChange(s, filler.start, oldest, through, filler.add)
+	})
+}
+
+// prefetchPrevious starts reading the previous records for a slice of maxBytes that begins at from.
+// It takes each to be as large as the record that has replaced it. Those lie anywhere in the file.
+// Read one by one from a disk, they would come more slowly than a busy keyspace writes, and its
+// watches would fall ever further behind.
+func (d *draft) prefetchPrevious(from position, through int64, maxBytes int) {
+	d.eachRecord(from, through, func(r record) bool {
+		maxBytes -= eventOverhead + 2*len(r.pair)
+		if maxBytes >= 0 {
+			d.prefetchRecord(r.previous)
+		}
+		return maxBytes >= 0
 	})
 }
 

@@ -127,6 +127,10 @@ func (m *Machine) sweepSlice(goal int64) (work int64, err error) {
 			work += int64(len(r.pair)) + recordOverhead
 			after.removed = r.obsolete
 			d.removeObsolete(&removed, r, goal)
+			if d.data.Stored.IsLarge() {
+				// The commit reads the leaf of each record that it removes, while flushes wait.
+				d.prefetchRecord(r.previous)
+			}
 			return true
 		})
 		work += removed.Bytes

@@ -80,6 +80,14 @@ func (d *draft) peek(key []byte) []byte {
 	return d.data.GetUncached(key)
 }
 
+// prefetchRecord starts reading the record at p from the disk. The zero position has none.
+func (d *draft) prefetchRecord(p position) {
+	if p.revision != 0 {
+		d.key = recordKey(d.key[:0], p)
+		d.data.Prefetch(d.key)
+	}
+}
+
 // reportProgress signals that Apply is still making progress.
 func (d *draft) reportProgress() {
 	if d.progress != nil {

@@ -151,11 +151,12 @@ func (n *Node) readSlice(
 	// q.noPrev is set.
 	wants := func([]byte, bool) (event, prev bool) { return true, !q.noPrev }
 	return n.slice(m, mvcc.SliceQuery{
-		From:     q.from,
-		Skip:     q.skip,
-		MaxBytes: q.maxBytes,
-		Wants:    wants,
-		Ranges:   ranges,
+		From:         q.from,
+		Skip:         q.skip,
+		MaxBytes:     q.maxBytes,
+		Wants:        wants,
+		PrefetchPrev: !q.noPrev,
+		Ranges:       ranges,
 	})
 }
 

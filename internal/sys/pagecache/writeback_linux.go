@@ -19,6 +19,11 @@ func Evict(f *os.File, offset, length int64) {
 	advise(f, func(fd int) error { return unix.Fadvise(fd, offset, length, unix.FADV_DONTNEED) })
 }
 
+// Prefetch starts reading a range into the page cache, without waiting for it.
+func Prefetch(f *os.File, offset, length int64) {
+	advise(f, func(fd int) error { return unix.Fadvise(fd, offset, length, unix.FADV_WILLNEED) })
+}
+
 // advise makes a call whose failure costs only speed.
 func advise(f *os.File, call func(fd int) error) {
 	if raw, err := f.SyscallConn(); err == nil {

@@ -26,6 +26,7 @@
 //	node.go    the encoding of nodes
 //	merge.go   writing a new version
 //	window.go  reading ahead
+//	prefetch.go  starting the reads of scattered leaves early
 //	cache.go   nodes in memory
 //	admission.go  which leaves are worth caching
 //	pool.go    the limits that the files of a node share

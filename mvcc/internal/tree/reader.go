@@ -36,6 +36,7 @@ type Reader struct {
 	// GetSparingly. parent is the last branch that a lookup has passed on its way to a leaf.
 	cachedLeaf, uncachedLeaf, parent node
 	buffer                           window // for a leaf that is not cached
+	prefetched                       ref    // the leaf of the last Prefetch
 }
 
 // visit is called for each entry of a scan, and returns false to stop it.
@@ -81,10 +82,7 @@ const (
 
 // find looks key up in the layers, and then in the file.
 func (r *Reader) find(key []byte, how caching) []byte {
-	if value, found := r.Recent.get(key); found {
-		return value
-	}
-	if value, found := r.Sealed.get(key); found {
+	if value, found := r.findInLayers(key); found {
 		return value
 	}
 
@@ -108,27 +106,45 @@ func (r *Reader) find(key []byte, how caching) []byte {
 	return nil
 }
 
+func (r *Reader) findInLayers(key []byte) (value []byte, found bool) {
+	if value, found := r.Recent.get(key); found {
+		return value, true
+	}
+	return r.Sealed.get(key)
+}
+
 // descendToLeaf returns the leaf in which key belongs. It returns nil if the tree is empty, a read
 // fails, or that leaf is large and lacks the key.
+func (r *Reader) descendToLeaf(key []byte, how caching, buffer *window) node {
+	n := r.lowestBranch(key)
+	if n == nil || n.level() == 0 {
+		return n
+	}
+	switch i, found := n.search(key); {
+	case !found && n.hasLargeLeafAt(i):
+		return nil
+	case how == cacheIfAdmitted:
+		return r.admittedLeaf(n.child(i), key)
+	default:
+		return r.child(n, i, buffer)
+	}
+}
+
+// lowestBranch returns the parent of the leaf in which key belongs, or that leaf if it is the root.
+// It returns nil if the tree is empty or a read fails.
 //
 // It begins at the branch of the last lookup if that covers key, and otherwise at the root.
-func (r *Reader) descendToLeaf(key []byte, how caching, buffer *window) node {
+func (r *Reader) lowestBranch(key []byte) node {
 	n := r.parent
 	if !n.covers(key) {
 		n = r.node(r.Stored.root, nil)
 	}
-	for n != nil && n.level() > 0 {
-		i, found := n.search(key)
+	for n != nil && n.level() > 1 {
+		i, _ := n.search(key)
+		n = r.child(n, i, nil)
+	}
+	if n != nil && n.level() == 1 {
 		r.parent = n
-		if !found && n.hasLargeLeafAt(i) {
-			return nil
-		}
-		childIsLeaf := n.level() == 1
-		if childIsLeaf && how == cacheIfAdmitted {
-			n = r.admittedLeaf(n.child(i), key)
-		} else {
-			n = r.child(n, i, buffer)
-		}
 	}
 	return n
 }

@@ -126,8 +126,7 @@ func (w *worker) maxFollowerBytes(s *snapshots) int64 {
 
 // lagAllowance returns how many bytes of log are kept for a member or a reader that is away, and
 // that would otherwise need the whole of a large state again. With a fixed allowance, the cost of a
-// short absence would grow with the state. This one is no more than the log may grow between two
-// snapshots anyway. It is 0 for a state that is sent in a moment.
+// short absence would grow with the state. It is 0 for a state that is sent in a moment.
 func (s *snapshots) lagAllowance() int64 {
 	if s.bytes <= defaultSnapshotBytes {
 		return 0
@@ -209,8 +208,7 @@ func (w *worker) followerAllowance(s *snapshots, lowSpace bool) int64 {
 }
 
 // limitForAbsent returns the last index that a leader may drop, if silent followers are to continue
-// from the log. It gives up on one that lacks more than lagAllowance, so a node that stays down
-// costs nothing.
+// from the log. It gives up on one that lacks more than lagAllowance.
 func (w *worker) limitForAbsent(g *group, core *raft.Core) wire.Index {
 	s, limit := &g.snaps, wire.Index(wire.MaxNumber)
 	allowance := s.lagAllowance()

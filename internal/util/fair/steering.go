@@ -24,10 +24,11 @@ const (
 	// maxCounted is how many times the target one write may count for. One that hangs says nothing
 	// of the processors.
 	maxCounted = 2
-	// maxTargets is by how many times a write's cost may stretch the target. A heavy write may take
-	// the target times its weight, because its own bytes take that long, however narrow the window
-	// is. On a slow machine, a write may take as long as the node needs for maxTargets of the
-	// narrowest windows. Costly transactions look like a slow machine, so that has the same bound.
+	// maxTargets bounds how far the cost of a write stretches the target, in two cases:
+	//   - A heavy write may take the target times its weight, up to maxTargets times. Its own bytes
+	//     take that long, however narrow the window is.
+	//   - On a slow machine, a write may take as long as the node needs for a window that is
+	//     maxTargets times the narrowest, up to maxTargets times the target.
 	maxTargets = 4
 	// At each poll, the window goes one part in damping of the way to the size that would meet the
 	// target, and widens by at most maxStep. It would swing if it followed each pause of a node.

@@ -67,12 +67,15 @@ func saturated(before, now reading, processors int) bool {
 	return throttled || processBusy || machineBusy
 }
 
-func (c *CPU) read() reading {
-	r := reading{at: time.Now(), idle: idleTime(c.root)}
+// OwnCPUTime returns the CPU time that this process has used, in user and system mode.
+func OwnCPUTime() time.Duration {
 	var usage syscall.Rusage
-	if syscall.Getrusage(syscall.RUSAGE_SELF, &usage) == nil {
-		r.own = time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
-	}
+	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &usage) // it fails only for wrong arguments
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
+}
+
+func (c *CPU) read() reading {
+	r := reading{at: time.Now(), idle: idleTime(c.root), own: OwnCPUTime()}
 	for _, dir := range c.quotas {
 		_, rest, _ := strings.Cut(read(c.root, dir+"/cpu.stat"), "nr_throttled ")
 		count, _, _ := strings.Cut(rest, "\n")

@@ -14,7 +14,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"flotilla/cmd/flotilla/internal/cmdline"
@@ -173,11 +172,4 @@ func parseReading(metrics io.Reader) (reading, error) {
 		return r, errors.New("it has no process_cpu_seconds_total")
 	}
 	return r, lines.Err()
-}
-
-// ownProcessorTime returns the CPU time that this process has used, in user and system mode.
-func ownProcessorTime() time.Duration {
-	var usage syscall.Rusage
-	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &usage) // it fails only for wrong arguments
-	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }

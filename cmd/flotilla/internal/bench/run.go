@@ -19,6 +19,7 @@ import (
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/operator/workload"
+	"flotilla/internal/sys/runtimeutil"
 	"flotilla/internal/util/syncutil"
 
 	"golang.org/x/sync/errgroup"
@@ -189,9 +190,9 @@ func (b *loadRun) storeKeys(ctx context.Context, load *workload.Load) (err error
 // b.result, even if it returns an error.
 func (b *loadRun) measureAndCheck(ctx context.Context, load *workload.Load) (err error) {
 	b.meter.read(ctx)
-	ownCPU := ownProcessorTime()
+	ownCPU := runtimeutil.OwnCPUTime()
 	measured, measureErr := b.runPhase(ctx, load, "measuring", b.duration)
-	ownCPU = ownProcessorTime() - ownCPU
+	ownCPU = runtimeutil.OwnCPUTime() - ownCPU
 	// Even after a signal, read the servers' metrics, so that the result covers what was measured.
 	b.meter.read(context.WithoutCancel(ctx))
 	b.result = b.summarize(measured, ownCPU)

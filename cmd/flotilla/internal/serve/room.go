@@ -1,11 +1,13 @@
 package serve
 
 import (
+	"math"
 	"runtime"
 	"runtime/metrics"
 	"sync/atomic"
-	"syscall"
 	"time"
+
+	"flotilla/internal/sys/runtimeutil"
 )
 
 // Go lets a heap double between two collections. Most of a node's large heap is connections,
@@ -30,6 +32,8 @@ const (
 	// little memory for many more collections.
 	minRoom      = 24 << 20
 	minGCPercent = 33
+	// The percentage changes in steps, because each change stops all goroutines.
+	roomPercentStep = 10
 )
 
 // heapSample is the state of the process soon after a collection.
@@ -48,11 +52,9 @@ func sampleHeap() heapSample {
 		{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/total:bytes"},
 	}
 	metrics.Read(heap)
-	var usage syscall.Rusage
-	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &usage) // it fails only for invalid arguments
 	return heapSample{
 		at:        time.Now(),
-		cpuTime:   time.Duration(usage.Utime.Nano() + usage.Stime.Nano()),
+		cpuTime:   runtimeutil.OwnCPUTime(),
 		allocated: heap[0].Value.Uint64(),
 		live:      heap[1].Value.Uint64(),
 		scanned:   heap[2].Value.Uint64(),
@@ -66,6 +68,7 @@ func roomPercent(before, now heapSample) int {
 	affordableCollections := busy.Seconds() * scanRate / float64(now.scanned+fixedScanBytes)
 	room := max(float64(now.allocated-before.allocated)/affordableCollections, minRoom)
 	percent := 100 * room / float64(max(now.live, 1))
+	percent = math.Round(percent/roomPercentStep) * roomPercentStep
 	return int(min(max(percent, minGCPercent), usualGCPercent))
 }
 

@@ -108,7 +108,8 @@ func (c *conn) serve(item framing.Item, lane uint8) error {
 	req := &inboundRequest{c: c, id: item.ID, bytes: len(item.Body), lane: lane}
 	set.mu.Lock()
 	_, duplicate := set.serving[item.ID]
-	// The peer may have as many requests again that it has left (unawaited.go).
+	// The bound is twice the limit, because the peer does not count the requests whose callers have
+	// left (unawaited.go).
 	full := len(set.serving) >= 2*limits.Forwards ||
 		exceedsLimit(set.servingBytes, req.bytes, 2*limits.ForwardBytes)
 	if !duplicate && !full {

@@ -103,7 +103,8 @@ func (c *Core) validateChange(set *wire.ChangeSet) (wire.Membership, error) {
 	}
 }
 
-// whyChangeMustWait returns the reason why no change may be proposed now, or "" if one may.
+// whyChangeMustWait returns the reason why no change may be proposed now, or "" if one may. Offers
+// are safe only under the same conditions (mayOffer).
 func (c *Core) whyChangeMustWait() string {
 	switch {
 	case c.commit < c.lead.termStart:

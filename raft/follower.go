@@ -224,6 +224,10 @@ func (c *Core) handleHeartbeat(m wire.Message) error {
 		// leaves it out (rebuilt.go).
 		reply.Context = m.Context
 	}
+	if reply.Context != 0 {
+		// A restart may have lowered the commit index, but the disk still has what was committed.
+		reply.SetStored(max(c.commit, c.log.durable))
+	}
 	c.send(reply)
 	return nil
 }

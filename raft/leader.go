@@ -280,7 +280,7 @@ func (c *Core) handleHeartbeatReply(m wire.Message) error {
 	}
 
 	f.Heard()
-	c.recordReadRound(f, m.Context)
+	c.recordReadRound(f, m.Context, m.Stored())
 	f.Regards(m.Index) // records the follower's commit index
 	c.confirmReads()
 	c.recordFitness(f, m.DeclinesLeadership())
@@ -307,8 +307,8 @@ func (c *Core) handleHeartbeatReply(m wire.Message) error {
 	return nil
 }
 
-// recordReadRound records that f has answered the given read round.
-func (c *Core) recordReadRound(f *progress.Follower, round uint64) {
+// recordReadRound records that f has answered the given read round, with stored on its disk.
+func (c *Core) recordReadRound(f *progress.Follower, round uint64, stored wire.Index) {
 	if round > f.Round() {
 		// This is the follower's first answer to this round. The follower is Late if a majority has
 		// already answered without it. Core.Spare treats heartbeats to late followers as probably
@@ -316,7 +316,7 @@ func (c *Core) recordReadRound(f *progress.Follower, round uint64) {
 		answeredByMajority := c.quorumValue(round, (*progress.Follower).Round)
 		f.Late = round <= answeredByMajority
 	}
-	f.AnsweredRound(round)
+	f.AnsweredRound(round, stored)
 }
 
 // recordFitness records whether f declines to lead. Such a follower will not campaign, so a

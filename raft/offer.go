@@ -69,13 +69,32 @@ func (c *Core) CommitBound() wire.Index {
 // role, or 0.
 func (c *Core) Offered() wire.Index { return c.offered }
 
-// offerFor returns the offer that messages to f carry. That is 0 for a learner, whose disk does not
-// count, and also if the commit index says as much.
+// offerFor returns the offer that messages to f carry, or 0 if the commit index says as much. A
+// learner gets none, because its disk does not count. Nor does a silent voter, because it could not
+// tell a read that it has not used the offer (isOfferUnused).
 func (c *Core) offerFor(f *progress.Follower) wire.Index {
-	if f == nil || f.Kind() != voter || c.offered <= c.commit {
+	if f == nil || f.Kind() != voter || c.isInactive(f) || c.offered <= c.commit {
 		return 0
 	}
 	return c.offered
+}
+
+// attachOffer adds the offer to m, a message for f.
+func (c *Core) attachOffer(f *progress.Follower, m *wire.Message) {
+	m.SetOffer(c.offerFor(f))
+	f.SentOffer(m.Offer())
+}
+
+// isOfferUnused reports whether no follower had committed beyond the leader's commit index when the
+// given read round began. Each follower that was offered more must have answered that round without
+// having more on its disk.
+func (c *Core) isOfferUnused(round uint64) bool {
+	for i := range c.lead.followers {
+		if c.lead.followers[i].MayHaveUsedOffer(c.commit, round) {
+			return false
+		}
+	}
+	return true
 }
 
 // committableBy returns the index up to which an append lets f commit the entries that it has.

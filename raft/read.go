@@ -202,10 +202,17 @@ func (c *Core) confirmReads() {
 
 // confirmRead answers req if a quorum is known to have been in this term after the read began, and
 // reports whether it has answered. This node, the asker, and the followers that have answered req's
-// round all count towards that quorum. The read's index must be committed, or offered to the asker.
+// round all count towards that quorum.
+//
+// A read whose index is neither committed nor offered to the asker waits, unless the answers to its
+// round show that no follower has used the offer.
 func (c *Core) confirmRead(req readRequest) bool {
 	if req.index > c.committableBy(c.lead.follower(req.from)) {
-		return false
+		if !c.isOfferUnused(req.round) {
+			return false
+		}
+		// The followers' disks may be full or hang, and the read must not wait for them.
+		req.index = c.commit
 	}
 	// confirmed is the highest round that a majority has answered. The leader itself, and an asker
 	// that counts, are taken to have answered req.round.
@@ -247,7 +254,7 @@ func (c *Core) finishRead(req readRequest, i wire.Index, err *wire.Error) {
 		m.SetRefused(err != nil)
 		if i > c.commit {
 			m.Commit = c.commit
-			m.SetOffer(c.offered)
+			c.attachOffer(c.lead.follower(req.from), &m)
 		}
 		c.send(m)
 		return

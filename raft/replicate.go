@@ -103,7 +103,7 @@ func (c *Core) sendAppend(f *progress.Follower, maxBytes int) bool {
 	m.Index, m.LogTerm = prev, term
 	m.Entries = entries
 	m.Commit = c.commit
-	m.SetOffer(c.offerFor(f))
+	c.attachOffer(f, &m)
 	c.send(m)
 	f.Sent(last, bytes, min(c.committableBy(f), last))
 	return true
@@ -127,7 +127,7 @@ func (c *Core) sendEmptyAs(f *progress.Follower, m wire.Message) {
 	m.Context = f.Life()
 	m.Index, m.LogTerm = prev, term
 	m.Commit = c.commit
-	m.SetOffer(c.offerFor(f))
+	c.attachOffer(f, &m)
 	c.send(m)
 	f.Sent(prev, 0, min(c.committableBy(f), prev))
 }

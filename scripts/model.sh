@@ -105,6 +105,7 @@ if [ "$mode" = --bite ]; then
 	run readindex NoStaleRead BUG_JOINS_SENT_REQUEST
 	run readindex NoStaleRead BUG_COUNTS_FOR_OTHERS
 	run offer NoStaleRead BUG_READ_OMITS_OFFER
+	run offer NoStaleRead BUG_ROUND_SAYS_COMMIT
 	run offer NothingLost BUG_OFFER_BEFORE_SYNC
 	run offer Agreement BUG_OFFER_BEFORE_SYNC ONLY_AGREEMENT
 	run offer NothingLost BUG_COMMIT_BEFORE_SYNC
@@ -112,7 +113,7 @@ if [ "$mode" = --bite ]; then
 	run offer NothingLost BUG_ACROSS_CHANGE PROMOTE TERMS=1 NO_CRASHES
 	run offer NothingLost BUG_ACROSS_CHANGE REPLACE TERMS=1 NO_CRASHES
 	run offer NothingLost BUG_ANY_QUORUM PROMOTE TERMS=1 NO_CRASHES
-	run offer NothingLost BUG_OFFER_TO_LEARNER PROMOTE TERMS=1 NO_CRASHES
+	run offer NoStaleRead BUG_OFFER_TO_LEARNER PROMOTE TERMS=1 NO_CRASHES
 	run offer NothingLost BUG_OFFER_OUTLIVES_TERM
 	run offer NothingLost BUG_READ_INDEX_COMMITS
 	run switch OneWriter BUG_ONE_ID

@@ -12,7 +12,7 @@
  * later time, twice or never, and so may an acknowledgement. That includes the commit index and the offer in the answer to a read.
  *
  * An election is one step, and puts the logs of its voters on disk, as the write of a vote does. NothingLost looks one election beyond
- * TERMS. A read is one step too, because waiting only raises its index and shrinks its quorum. readindex.pml has its late messages.
+ * TERMS. A read is one step too, with the lowest index that the followers' answers would allow. readindex.pml has its late messages.
  * Snapshots, rescues, lost disks and the commit index in election messages are left out.
  *
  * A change of the membership takes effect when it is applied. At most one of these switches says which change a leader may propose:
@@ -86,7 +86,7 @@ short chosen; /* the longest log that any replica has committed */
 
 bool Agreement = true, NothingLost = true, NoStaleRead = true;
 
-hidden byte a, b, set;
+hidden byte a, b, set, readAt;
 
 /* Core.whyChangeMustWait */
 #define OWN_TERM_COMMITTED(n) (TERM_AT(mem[n], commit[n]) == term[n])
@@ -131,6 +131,13 @@ hidden byte a, b, set;
 #define READ_INDEX(n) commit[n]
 #else
 #define READ_INDEX(n) COMMIT_BOUND(n)
+#endif
+
+/* Core.isOfferUnused: what a follower's answer to a read's round says. */
+#ifdef BUG_ROUND_SAYS_COMMIT
+#define ANSWERS(n) commit[n]
+#else
+#define ANSWERS(n) MAX(commit[n], durable[n])
 #endif
 
 #define FOLLOWS(n) (leaderOf[term[n]] != (n))
@@ -271,8 +278,15 @@ inline check(n) {
 			assert(NothingLost)
 		:: else
 		fi;
+		readAt = commit[a];
+		for (b : 0 .. N - 1) {
+			if
+			:: b != a && IS_VOTER(membership[a], b) && (term[b] != term[a] || ANSWERS(b) > commit[a]) -> readAt = READ_INDEX(a)
+			:: else
+			fi
+		}
 		if
-		:: leads[a] && OWN_TERM_COMMITTED(a) && READ_INDEX(a) < LENGTH(chosen) ->
+		:: leads[a] && OWN_TERM_COMMITTED(a) && readAt < LENGTH(chosen) ->
 			set = 0;
 			for (b : 0 .. N - 1) { set = set | (term[b] <= term[a]) << b }
 			NoStaleRead = !QUORUM(membership[a], set);

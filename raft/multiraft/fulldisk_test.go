@@ -91,6 +91,36 @@ func TestGroupThatExpectsClosingAnswersReadsOnFullDisks(t *testing.T) {
 	})
 }
 
+// The leader offers a follower's command, which no follower can store. So nobody has acknowledged
+// it, and reads must not wait for it.
+func TestReadsPassAnOfferThatNoFollowerCanStore(t *testing.T) {
+	for _, otherIsDown := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, 3, 1)
+			c.startAll()
+			leader := c.leader(1)
+			origin, other := c.nodes[leader.id%3+1], c.nodes[(leader.id+1)%3+1]
+			mustPropose(t, origin.engine, 1, "fits")
+			if otherIsDown {
+				other.engine.Kill()
+				mustPropose(t, leader.engine, 1, "fits too")
+				time.Sleep(5 * time.Second)
+			}
+
+			origin.log.onCommit(onlyReserve)
+			other.log.onCommit(onlyReserve)
+			if _, err := origin.engine.Propose(timeoutCtx(5*time.Second), 1, []byte("finds no space")); err == nil {
+				t.Fatal("a full disk has taken a command")
+			}
+			for _, n := range []*node{leader, origin} {
+				if _, err := n.engine.Query(timeoutCtx(time.Second), 1, nil); err != nil {
+					t.Errorf("the other follower is down: %v; at node %d: %v", otherIsDown, n.id, err)
+				}
+			}
+		})
+	}
+}
+
 // Group 0 resumes at a follower, however many entries of other groups wait there for space.
 func TestGroupZeroOvertakesUpdatesThatWaitForSpace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -307,6 +307,7 @@ func (c *cluster) prepare(id wire.NodeID) *node {
 		Log:          n.log,
 		Transport:    n.transport,
 		Events:       n.events.add,
+		MayOffer:     func() bool { return true },
 	}
 	if c.config != nil {
 		c.config(&cfg)

@@ -79,6 +79,10 @@ type Follower struct {
 	commit wire.Index
 	// round is the highest read round that the follower has answered.
 	round uint64
+	// stored is how far the follower's disk had come when it answered that round.
+	stored wire.Index
+	// offered is the highest offer that the follower was sent.
+	offered wire.Index
 }
 
 // New returns a follower in state Probe. The first probe asks for the entry at next-1.
@@ -161,8 +165,22 @@ func (f *Follower) Heard() { f.quietTicks = 0 }
 // Unheard records that nothing came from the follower for at least the given number of ticks.
 func (f *Follower) Unheard(ticks int) { f.quietTicks = max(f.quietTicks, ticks) }
 
-// AnsweredRound records that the follower answered read round r.
-func (f *Follower) AnsweredRound(r uint64) { f.round = max(f.round, r) }
+// AnsweredRound records that the follower answered read round r, when its disk had come up to
+// stored.
+func (f *Follower) AnsweredRound(r uint64, stored wire.Index) {
+	if r >= f.round {
+		f.round, f.stored = r, stored
+	}
+}
+
+// SentOffer records that the follower was sent the offer i.
+func (f *Follower) SentOffer(i wire.Index) { f.offered = max(f.offered, i) }
+
+// MayHaveUsedOffer reports whether the follower may have committed an entry after i by an offer,
+// before read round r began.
+func (f *Follower) MayHaveUsedOffer(i wire.Index, r uint64) bool {
+	return f.offered > i && (f.round < r || f.stored > i)
+}
 
 // Probing reports whether a probe should be sent now: the follower is in state Probe, and no probe
 // awaits its answer.

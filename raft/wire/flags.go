@@ -1,9 +1,9 @@
 package wire
 
 // A Message has only one boolean field, Reject, and each type of message uses it for a purpose of
-// its own. Some types have no use for the number HintTerm, and give it another meaning. The methods
-// in this file give a name to each of these meanings. Except for IsAck they do not check the type,
-// so call each only for the types that its comment names.
+// its own. Some types have no use for the number HintTerm or Commit, and give it another meaning.
+// The methods in this file give a name to each of these meanings. Except for IsAck they do not
+// check the type, so call each only for the types that its comment names.
 
 // Refused reports whether a MsgPreVoteReply, MsgVoteReply, MsgAppendReply or MsgReadIndexReply
 // refuses the request.
@@ -62,6 +62,13 @@ func (m *Message) SnapshotUrgent() bool { return m.HintTerm&1 != 0 }
 
 // SetSnapshotUrgent makes SnapshotUrgent report true.
 func (m *Message) SetSnapshotUrgent() { m.HintTerm |= 1 }
+
+// Stored returns the last index that the sender of a MsgHeartbeatReply has on its disk or has
+// committed. It is 0 in a reply to no read round.
+func (m *Message) Stored() Index { return m.Commit }
+
+// SetStored sets what Stored returns.
+func (m *Message) SetStored(i Index) { m.Commit = i }
 
 // Offer returns the index up to which the receiver of a MsgAppend or MsgReadIndexReply may count
 // the sender's disk towards a quorum (see raft.Core.Offer), or 0. It shares HintTerm with

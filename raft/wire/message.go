@@ -43,7 +43,8 @@ const (
 	// latest round, or 0 for none. See also SnapshotUrgent.
 	MsgHeartbeat MessageType = 7
 	// MsgHeartbeatReply answers a MsgHeartbeat, and repeats its Context. A follower also sends one
-	// unasked, with Hint set to 1, to wake a sleeping leader. See also DeclinesLeadership.
+	// unasked, with Hint set to 1, to wake a sleeping leader. See also DeclinesLeadership and
+	// Stored.
 	MsgHeartbeatReply MessageType = 8
 	// MsgReadIndex asks the leader for a read index, which is the index that the sender must have
 	// applied before it answers a linearizable read. Context is a number by which the sender

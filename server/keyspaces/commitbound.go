@@ -8,6 +8,12 @@ import (
 	"flotilla"
 )
 
+// leadsUpToDate reports whether replica, which is this node's, leads its group, and has applied
+// every write that any node may have acknowledged under it.
+func (n *Node) leadsUpToDate(replica *flotilla.GroupStatus) bool {
+	return replica.Leader == n.host.NodeID() && replica.Applied >= replica.CommitBound
+}
+
 // AwaitCommitBounds waits until those of the groups that this node leads have applied every write
 // that any node has acknowledged under it. A follower commits a write and answers its client before
 // the leader does. So whoever takes the leader's state for the latest calls this first.

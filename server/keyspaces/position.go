@@ -71,14 +71,12 @@ func (p *sharedPosition) get(
 }
 
 // Position returns the keyspace's current position, which includes every acknowledged write. If
-// this node leads the group and its replica is in service, Position reads that replica, once it has
-// the writes that followers have acknowledged. Any other node makes a linearizable read, because it
-// may have acknowledged a forwarded write that its own replica has not applied yet. If the wait or
-// the read fails, as it does without a quorum, Position returns LocalPosition.
+// this node leads the group, and its replica is in service and has all that followers may have
+// acknowledged, Position reads that replica. Otherwise it makes a linearizable read. If that fails,
+// as it does without a quorum, Position returns LocalPosition.
 func (f *Feed) Position(ctx context.Context) watch.Position {
 	host, group := f.node.Host(), f.monotonicGroup
-	if replica, _ := host.Replica(f.group); group.Condition().Serves() && replica.Leader == host.NodeID() {
-		_ = f.node.AwaitCommitBounds(ctx, positionTimeout, f.group)
+	if replica, _ := host.Replica(f.group); group.Condition().Serves() && f.node.leadsUpToDate(&replica) {
 		return f.LocalPosition()
 	}
 	now, ok := f.sharedPosition.get(ctx, func(ctx context.Context) (watch.Position, error) {

@@ -58,9 +58,12 @@ func (l *leases) serveTimeToLive(ctx context.Context, _ flotilla.NodeID, q lease
 	if l.node.follows(g) { // the source decides when leases expire
 		return nil, nil
 	}
-	// A follower may have acknowledged a renewal that the queue has yet to learn of.
-	if err := l.node.AwaitCommitBounds(ctx, queryTimeout, g); err != nil {
-		return nil, err
+	// A follower may have acknowledged a renewal that the queue has yet to learn of. The read in
+	// isGone waits for that.
+	if replica, _ := l.node.host.Replica(g); !l.node.leadsUpToDate(&replica) {
+		if _, err := l.isGone(ctx, g, lease); err != nil {
+			return nil, err
+		}
 	}
 
 	var left time.Duration

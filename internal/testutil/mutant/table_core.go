@@ -299,7 +299,7 @@ var coreFaults = []Mutant{
 		Edits: []Edit{{
 			"raft/read.go",
 			"func (c *Core) handleReadIndex(m wire.Message) error {",
-			"func (c *Core) handleReadIndex(m wire.Message) error {\nif f := c.lead.follower(m.From); FAULT && f != nil { f.AnsweredRound(c.reads.round); c.confirmReads() }",
+			"func (c *Core) handleReadIndex(m wire.Message) error {\nif f := c.lead.follower(m.From); FAULT && f != nil { f.AnsweredRound(c.reads.round, c.log.last()); c.confirmReads() }",
 		}},
 	},
 	{

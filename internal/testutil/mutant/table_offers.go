@@ -14,6 +14,24 @@ var offerFaults = []Mutant{
 			"r.round+1, mutant.If(FAULT, c.commit, c.CommitBound())",
 		}},
 	},
+	// B commits x, answers its client and restarts. Its stored commit index is from before x.
+	{
+		Name: "round-says-commit", Breaks: "a follower answers a read round with its commit index, and not with its disk",
+		Killer:     "raft TestTranscripts/offer_that_nobody_has_used",
+		Unsearched: "It needs a lost acknowledgement, a restart and a read in one term. offer.pml searches for it.",
+		Edits: []Edit{{
+			"raft/follower.go",
+			"max(c.commit, c.log.durable)",
+			"mutant.If(FAULT, c.commit, max(c.commit, c.log.durable))",
+		}},
+	},
+	// B commits x and answers its client. Only C answers the round of the client's read at A.
+	{
+		Name: "silence-means-unused", Breaks: "takes an offer for unused by a follower that has not answered the read's round",
+		Killer: "raft TestTranscripts/offer_and_reads",
+		Also:   BySchedules,
+		Edits:  []Edit{{"raft/progress/follower.go", "f.round < r ||", "!FAULT && f.round < r ||"}},
+	},
 	// B commits x. A crashes before its write ends, and A and C elect a leader without x.
 	{
 		Name: "offer-before-disk", Breaks: "offers entries before they are on the leader's disk",

@@ -173,6 +173,9 @@ func fromOurs(m *wire.Message) message {
 	case wire.MsgHeartbeat, wire.MsgHeartbeatReply:
 		common.round = m.Context
 		common.index = 0 // our reply has the commit index here, the reference's has none
+		if m.Type == wire.MsgHeartbeatReply {
+			common.commit = 0 // nor does it say how far its disk has come
+		}
 	case wire.MsgReadIndex:
 		common.senderCounts, common.reject = m.SenderCounts(), false
 	}

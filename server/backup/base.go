@@ -378,7 +378,7 @@ func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID)
 		// A catalog has no revision, so the field carries its deletionMark. Readers find the
 		// deletions by that.
 		e.Revision = deletionMark(s.host.View())
-		e.To = s.catalogIndex(r.Applied)
+		e.To = s.catalogIndex(t, r.Applied)
 		var file bytes.Buffer
 		err = export(&file)
 		if err == nil {
@@ -403,11 +403,14 @@ func (s *Shipper) parentOfCatalog() records.ParentHash {
 // catalogIndex returns the index for the key of a catalog, given the one that group 0 has applied.
 // A recovery compares it with View.Applied, which does not count empty entries. So those are left
 // out here too, unless the key would then sort before that of the last saved catalog.
-func (s *Shipper) catalogIndex(applied wire.Index) wire.Index {
+func (s *Shipper) catalogIndex(t *target, applied wire.Index) wire.Index {
 	saved, _, _ := s.tracker.position(wire.MetadataGroup)
 	lastCommand := s.host.View().Applied
 	if lastCommand > saved.Index {
 		return lastCommand
+	}
+	if newest, isDue := s.jobs.catalogs.dueIndex(t); isDue {
+		return max(lastCommand, newest) // at the same index, the later time sorts last
 	}
 	return applied
 }

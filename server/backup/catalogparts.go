@@ -58,7 +58,8 @@ func withSparesFolded(snapshots []piece) (catalogs []piece) {
 func keepAnchors(snapshots []piece, expired []bool) {
 	neededFrom := wire.Index(math.MaxUint64)
 	for i, p := range slices.Backward(snapshots) {
-		if p.To >= neededFrom {
+		// The last diff of the run before may have the same index as the whole catalog.
+		if p.To > neededFrom || (p.To == neededFrom && !p.isDiff()) {
 			expired[i] = false
 		}
 		if !expired[i] && p.isDiff() {

@@ -47,6 +47,8 @@ type catalogRun struct {
 	// It is never empty.
 	anchors  []anchor
 	hasDiffs bool
+	// newest is the index of the run's last catalog.
+	newest wire.Index
 	// isClosed says that no further catalog may build on the anchors. Either one is at fault, or
 	// another process has saved them. Only the whole catalog is known then, without its file.
 	isClosed bool
@@ -81,8 +83,16 @@ func (w *catalogWriter) forget() { w.run.Store(nil) }
 // isWholeDue reports whether the catalog must be saved even if it has not changed. The newest
 // catalog never expires. If it stayed a diff, its anchors would keep deleted tenants for ever.
 func (w *catalogWriter) isWholeDue(t *target) bool {
-	run := w.run.Load()
-	return run != nil && run.hasDiffs && run.isOver(t, time.Now().UnixMilli())
+	_, isDue := w.dueIndex(t)
+	return isDue
+}
+
+// dueIndex is like isWholeDue, and also returns the index of the diff that is to be replaced.
+func (w *catalogWriter) dueIndex(t *target) (_ wire.Index, isDue bool) {
+	if run := w.run.Load(); run != nil && run.hasDiffs && run.isOver(t, time.Now().UnixMilli()) {
+		return run.newest, true
+	}
+	return 0, false
 }
 
 // takeOver notes the run of newest, which an earlier coordinator has saved, so that this one ends
@@ -110,6 +120,7 @@ func (w *catalogWriter) takeOver(ctx context.Context, t *target, newest piece) b
 		life:     t.lifeID,
 		anchors:  []anchor{{piece: whole}},
 		hasDiffs: true,
+		newest:   newest.To,
 		isClosed: true,
 	})
 	intact, _ := w.checkAnchors(ctx, t)
@@ -121,7 +132,8 @@ func (w *catalogWriter) takeOver(ctx context.Context, t *target, newest piece) b
 // the bucket does.
 func (w *catalogWriter) checkAnchors(ctx context.Context, t *target) (intact bool, _ error) {
 	run := w.run.Load()
-	if !run.belongsTo(t) {
+	// Nothing builds on a whole catalog whose run has ended without a diff, so its spare expires.
+	if !run.belongsTo(t) || (!run.hasDiffs && run.isOver(t, time.Now().UnixMilli())) {
 		return true, nil
 	}
 	r := readerOf(t.bucket, t.lifeID)
@@ -165,7 +177,7 @@ func (w *catalogWriter) put(
 	}
 
 	was := w.run.Load()
-	run := &catalogRun{series: t.settings.Series, life: t.lifeID, anchors: was.anchorsFor(ctx, t, e)}
+	run := &catalogRun{series: t.settings.Series, life: t.lifeID, newest: e.To, anchors: was.anchorsFor(ctx, t, e)}
 	content := file
 	e.From = e.To
 	if len(run.anchors) > 0 {

@@ -318,3 +318,46 @@ func TestBytesOfAJobAfterManyOthers(t *testing.T) {
 		}
 	})
 }
+
+// Each run is saved whole at its end, at the index of its last diff. That must not tie it to the
+// next run. Nor may an election raise that index, or a recovery would take the catalog for a lost
+// one. Once the catalog has stopped changing, the last spare expires, which is no loss.
+func TestRunsExpireOneAfterTheOther(t *testing.T) {
+	const keep = 8 * time.Minute
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		c.startRun(catalog.Backup{KeepSeconds: int64(keep.Seconds())})
+		expire := func() {
+			now := retentionTime{wall: time.Now(), slowest: time.Now()}
+			_, err := applyRetention(t.Context(), c.openTarget(), c.nodes[1].host.View, now)
+			check(t, err)
+		}
+		for run := range 12 {
+			c.job()
+			if run == 11 {
+				c.stop(1)
+				c.startAll()
+			}
+			c.wait(runLength(keep) + 4*shipInterval)
+			c.expectWholeCatalog("at the end of a run")
+			expire()
+			catalogs := c.savedCatalogs()
+			if age := time.Since(time.UnixMilli(catalogs[1].Last)); age > 2*keep {
+				t.Fatalf("after %d runs, a catalog is left that was replaced %v ago", run, age)
+			}
+			if to, last := lastPiece(catalogs).To, c.nodes[1].host.View().Applied; to > last {
+				t.Fatalf("after %d runs, a catalog has the index %d, and the last command %d", run, to, last)
+			}
+		}
+
+		newest := lastPiece(c.savedCatalogs())
+		c.wait(2 * keep)
+		expire()
+		c.auditNow()
+		c.wait(4 * shipInterval)
+		if left := c.savedCatalogs(); len(left) != 1 || left[0].Extent != newest.Extent {
+			t.Errorf("%s has been saved again: %v", newest.object.Key, c.files("groups/0/*"))
+		}
+		c.expectCatalog()
+		c.expectIntact()
+	})
+}

@@ -231,8 +231,9 @@ func (x *expirySearch) addSnapshots(history *keyspaceHistory) {
 	// describes it must stay as long. But the marker is written some time after the deletion. The
 	// backup's maintenance must first sort the uploads into the groups' folders, and then run
 	// applyRetention. That takes less than half of keep, and at most a few hours. markDelay is an
-	// upper bound on this delay.
-	markDelay := min(x.keep, dayMillis)
+	// upper bound on this delay. It leaves time for a run of diffs, which expires as one, so that
+	// no catalog stays for more than twice keep after it was replaced.
+	markDelay := min(x.keep-runLength(time.Duration(x.keep)*time.Millisecond).Milliseconds(), dayMillis)
 	snapshots := history.ofKind(records.KindSnapshot)
 	expired := make([]bool, len(snapshots))
 	for i := 0; i+1 < len(snapshots); i++ {

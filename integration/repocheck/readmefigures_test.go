@@ -32,6 +32,9 @@ var sourcesOfComparison = map[string][]measurement{
 	"puts a second, 1,000 clients, local disk": {
 		{[]string{"put-1000", "put, 1,000 clients"}, "a second", 1},
 	},
+	"a put at a follower, nodes 30 ms apart": {
+		{[]string{"one put at a follower"}, "result", 1},
+	},
 	"puts of 1 MB a second, where it loses": {
 		{[]string{"put-1m"}, "a second", 1},
 	},

@@ -196,6 +196,13 @@ func (c *unheardCluster) checkStatus(flotilla.NodeID) error {
 	return equal(c.Node(c.leader).Keyspaces.Figures()[0].Revision, revision)
 }
 
+// Scripts take the revision in the leader's answer to Status for the latest.
+func (c *unheardCluster) checkEndpointStatus(flotilla.NodeID) error {
+	revision := c.put("before the endpoint's status")
+	status := mustValue(pb.NewMaintenanceClient(c.conns[c.leader]).Status(c.t.Context(), &pb.StatusRequest{}))
+	return equal(status.Header.Revision, revision)
+}
+
 // `flotilla apply` makes no read if the leader says that it is up to date.
 func (c *unheardCluster) checkQuota(at flotilla.NodeID) error {
 	quota := (100 + int64(at)) << 20
@@ -224,6 +231,7 @@ func TestWriteThatAFollowerHasAnsweredShowsAtEveryNode(t *testing.T) {
 			{"the time to live after a renewal", c.checkTimeToLive},
 			{"a diagnosis", c.checkDiagnosis},
 			{"the status", c.checkStatus},
+			{"the leader's answer to Status", c.checkEndpointStatus},
 			{"the quota", c.checkQuota},
 		}
 		roles := []string{"the leader", "the other follower", "the node without a replica"}

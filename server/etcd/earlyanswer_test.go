@@ -21,13 +21,13 @@ import (
 	"flotilla/server/internal/dryrun"
 )
 
-// lossySocket loses all that it sends to one address, while that is set.
-type lossySocket struct {
+// oneWaySocket loses all that it sends to one address, while that is set.
+type oneWaySocket struct {
 	*quictest.Endpoint
 	losesTo atomic.Pointer[string]
 }
 
-func (s *lossySocket) WriteTo(datagram []byte, to net.Addr) (int, error) {
+func (s *oneWaySocket) WriteTo(datagram []byte, to net.Addr) (int, error) {
 	if addr := s.losesTo.Load(); addr != nil && *addr == to.String() {
 		return len(datagram), nil
 	}
@@ -40,7 +40,7 @@ type unheardCluster struct {
 	*etcdtest.Cluster
 	t       *testing.T
 	group   flotilla.GroupID
-	sockets map[flotilla.NodeID]*lossySocket
+	sockets map[flotilla.NodeID]*oneWaySocket
 	conns   map[flotilla.NodeID]*grpc.ClientConn
 	// origin and follower are the other voters, and outsider has no replica.
 	leader, origin, follower, outsider flotilla.NodeID
@@ -49,14 +49,14 @@ type unheardCluster struct {
 func newUnheardCluster(t *testing.T) *unheardCluster {
 	c := &unheardCluster{
 		t:       t,
-		sockets: map[flotilla.NodeID]*lossySocket{},
+		sockets: map[flotilla.NodeID]*oneWaySocket{},
 		conns:   map[flotilla.NodeID]*grpc.ClientConn{},
 	}
 	c.Cluster = etcdtest.Simulate(t, etcdtest.Options{
 		Nodes:     4,
 		RoundTrip: 10 * time.Millisecond,
 		Host: func(cfg *flotilla.Config) {
-			c.sockets[cfg.NodeID] = &lossySocket{Endpoint: cfg.Conn.(*quictest.Endpoint)}
+			c.sockets[cfg.NodeID] = &oneWaySocket{Endpoint: cfg.Conn.(*quictest.Endpoint)}
 			cfg.Conn = c.sockets[cfg.NodeID]
 		},
 	})

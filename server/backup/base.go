@@ -403,14 +403,18 @@ func (s *Shipper) parentOfCatalog() records.ParentHash {
 // catalogIndex returns the index for the key of a catalog, given the one that group 0 has applied.
 // A recovery compares it with View.Applied, which does not count empty entries. So those are left
 // out here too, unless the key would then sort before that of the last saved catalog.
+//
+// An unchanged catalog that ends a run keeps the index of the diff that it replaces, and sorts
+// after that by its time. View.Applied would count the command of each election since.
 func (s *Shipper) catalogIndex(t *target, applied wire.Index) wire.Index {
-	saved, _, _ := s.tracker.position(wire.MetadataGroup)
-	lastCommand := s.host.View().Applied
-	if lastCommand > saved.Index {
-		return lastCommand
+	view, last := s.host.View(), s.jobs.lastCatalogOf(t.settings.Series)
+	newest, isDue := s.jobs.catalogs.dueIndex(t)
+	if isDue && last != nil && !catalogsDiffer(last, view) {
+		return newest
 	}
-	if newest, isDue := s.jobs.catalogs.dueIndex(t); isDue {
-		return max(lastCommand, newest) // at the same index, the later time sorts last
+	saved, _, _ := s.tracker.position(wire.MetadataGroup)
+	if view.Applied > saved.Index {
+		return view.Applied
 	}
 	return applied
 }

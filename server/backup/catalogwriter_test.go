@@ -200,6 +200,21 @@ func TestRetentionKeepsWhatCatalogsBuildOn(t *testing.T) {
 	}
 }
 
+// A run ends with a whole catalog at the index of its last diff, and the next run builds on that.
+func TestRunExpiresWithinTwiceTheRetention(t *testing.T) {
+	const day = 24 * time.Hour
+	for _, keep := range []time.Duration{MinKeep, time.Hour, day, 32 * time.Hour, 2 * day, 30 * day} {
+		end := runLength(keep).Milliseconds()
+		history := keyspaceHistory{[]piece{
+			snapshotAt(1, 1, 0), snapshotAt(1, 2, 0),
+			snapshotAt(2, 2, end), snapshotAt(2, 3, end),
+		}}
+		if expired, _ := history.expired(false, 2*keep.Milliseconds(), keep.Milliseconds()); len(expired) != 2 {
+			t.Errorf("with a retention of %v, %d catalogs expire, want the 2 of the first run", keep, len(expired))
+		}
+	}
+}
+
 func snapshotAt(from, to wire.Index, at int64) piece {
 	return piece{Kind: records.KindSnapshot, From: from, To: to, First: at, Last: at}
 }

@@ -15,7 +15,7 @@ import (
 func TestCatalogsOfDeletionsFollowTheRetention(t *testing.T) {
 	const catalogs = 100
 	for keep, kept := range map[time.Duration]time.Duration{
-		10 * time.Minute: 20 * time.Minute,
+		20 * time.Minute: 35 * time.Minute,
 		240 * time.Hour:  264 * time.Hour,
 	} {
 		var l keyspaceHistory

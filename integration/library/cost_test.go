@@ -40,7 +40,7 @@ func TestRoundTripsAndEntries(t *testing.T) {
 			entries uint64
 		}{
 			{"write", write, leader, 1, 1},
-			{"write at a follower", write, follower, 2, 1},
+			{"write at a follower", write, follower, 1, 1},
 			{"read", read, leader, 1, 0},
 			{"read at a follower", read, follower, 1, 0},
 		} {

@@ -66,9 +66,10 @@ func (m *Machine) addSweepWork(written int64) {
 	}
 }
 
-// sweepShare bounds the work of one slice of the sweep, as a multiple of Options.FlushBytes. The
+// sweepShare is the usual work of one slice of the sweep, as a multiple of Options.FlushBytes. The
 // keys of a slice are scattered over the history table, so even a small slice rewrites most of that
-// table's leaves in the file's B+tree. Fewer and larger slices therefore write less in total.
+// table's leaves in the file's B+tree. Fewer and larger slices therefore write less in total. For
+// that reason a slice may also do all the work that is overdue, which the tick must do anyway.
 const sweepShare = 4
 
 // advanceSweep runs the slices of the sweep that are due at this tick.
@@ -117,9 +118,10 @@ func (m *Machine) sweepSlice(goal int64) (work int64, err error) {
 		// sweep must begin at that revision.
 		after := sweep{goal: goal, next: position{goal, 0}, removed: d.sweep.removed}
 		maxBytes := m.store.options.FlushBytes
+		maxWork := max(sweepShare*maxBytes, m.plan.sweepBacklog)
 		d.eachRecord(d.sweep.next, goal, func(r record) bool {
 			// End the slice if its removals take too much memory, or it has done enough work.
-			if removed.Bytes >= maxBytes || work+removed.Bytes >= sweepShare*maxBytes {
+			if removed.Bytes >= maxBytes || work+removed.Bytes >= maxWork {
 				after.next, after.running = r.position, true
 				return false
 			}

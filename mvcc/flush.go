@@ -197,7 +197,7 @@ func (m *Machine) commit(base tree.Version, layer tree.Layer, h head, s sweep) (
 		defer m.discard(base.File)
 	}
 
-	changes := layer.Changes()
+	changes, sizeBefore := layer.Changes(), base.FileBytes()
 	next, err := m.store.merge(base, changes, layer.Bytes)
 	if err != nil {
 		m.dropRewrite() // a rewrite, a copy to a new file, may hold the missing disk space
@@ -214,7 +214,7 @@ func (m *Machine) commit(base tree.Version, layer tree.Layer, h head, s sweep) (
 	}
 	m.stored = h
 	// If a rewrite is under way, its new file needs these changes too.
-	m.mirror(changes, layer.Bytes)
+	m.mirror(changes, next.FileBytes()-sizeBefore)
 	err = m.updateView(update)
 	next.File.ForgetReplaced()
 	return err

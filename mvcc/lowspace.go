@@ -97,10 +97,7 @@ func (m *Machine) rewriteSweeps(now int64) bool {
 }
 
 // fileBytes returns the size of the machine's file, including its garbage.
-func (m *Machine) fileBytes() int64 {
-	stored := m.view.Load().data.Stored
-	return stored.Live + stored.Garbage()
-}
+func (m *Machine) fileBytes() int64 { return m.view.Load().data.Stored.FileBytes() }
 
 // survivesSweep reports whether an entry of the file's tree stays after a compaction at goal. The
 // first byte of the entry's key names its table. Only three tables have history: that of the

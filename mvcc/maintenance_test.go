@@ -3,7 +3,9 @@ package mvcc_test
 import (
 	"bytes"
 	"log/slog"
+	"math/rand/v2"
 	"os"
+	"path/filepath"
 	"runtime"
 	"strings"
 	"testing"
@@ -68,6 +70,35 @@ func TestRewriteDoesNotGatherWhatItCopies(t *testing.T) {
 	if r.fileSize() > hasMuchGarbage/2 || allocated > keys*size/2 {
 		t.Errorf("the file went from %d to %d bytes, which took %d bytes of memory",
 			hasMuchGarbage, r.fileSize(), allocated)
+	}
+}
+
+// The writer is faster than the maintenance, so each tick has a flush, and each flush much garbage.
+func TestFilesStayInProportionUnderScatteredOverwrites(t *testing.T) {
+	const keys, size, putsPerTick, ticksPerCompaction = 5000, 300, 50, 25
+	r, rng := start(t, mvcc.Options{FlushBytes: 16 << 10}), rand.New(rand.NewPCG(1, 2))
+	for i := range keys {
+		r.apply(put(i, size))
+	}
+
+	var peak float64
+	compactAt := r.Summary().Revision
+	for tick := range 12 * ticksPerCompaction {
+		if tick%ticksPerCompaction == 0 {
+			r.apply(compact(compactAt))
+			compactAt = r.Summary().Revision
+		}
+		batch := make([][]byte, putsPerTick)
+		for i := range batch {
+			batch[i] = put(rng.IntN(keys), size)
+		}
+		r.apply(batch...)
+		r.tick(1)
+		peak = max(peak, float64(bytesIn(filepath.Dir(r.path())))/float64(r.Live()))
+	}
+	// A rewrite begins at up to three times the content, and its copy has garbage too.
+	if peak > 5.5 {
+		t.Errorf("the files took %.1f times the content", peak)
 	}
 }
 

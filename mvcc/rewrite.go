@@ -29,14 +29,19 @@ type rewrite struct {
 	// copy is the tree in the new file, as far as it has been written.
 	copy tree.Version
 	next []byte // the first key of the next slice; the copy has all keys below it
-	// pendingBytes counts the bytes that were committed since the last slice. The next call of
-	// rewriteSlice copies that many more, so that the rewrite outruns any writer.
+	// pendingBytes is how much the next call of rewriteSlice copies beyond its one slice, because
+	// of the commits since the last call (see rewriteLead).
 	pendingBytes int64
 	// goal is 0 for an ordinary rewrite. For one that does the sweep's work, it is the compact
 	// revision: the copy leaves out the history that this compaction has made obsolete
 	// (lowspace.go).
 	goal int64
 }
+
+// rewriteLead is how many bytes a rewrite copies for each byte that a commit adds to the old file.
+// So that file grows by at most a third of its content until it is replaced. The size of the
+// changes would be no guide: scattered ones make the file grow by several times as much.
+const rewriteLead = 3
 
 // sweeps reports whether the rewrite also does the sweep's work.
 func (r *rewrite) sweeps() bool { return r.goal != 0 }
@@ -71,8 +76,8 @@ func (m *Machine) rewriteSlice() error {
 	return err
 }
 
-// copySlices copies one slice of the old file, which it reads through d. It copies further ones for
-// the bytes that were committed since the last call.
+// copySlices copies one slice of the old file, which it reads through d. It copies further ones if
+// the old file has grown since the last call (see rewriteLead).
 func (m *Machine) copySlices(d *draft) error {
 	// Read only the file, without the changes in memory. Once makes the reads bypass the cache.
 	d.data = tree.Reader{Stored: d.data.Stored, Once: true}
@@ -93,8 +98,12 @@ func (m *Machine) copySlices(d *draft) error {
 			return m.finishRewrite(d.sweep)
 		}
 		r.pendingBytes -= sliceBytes
+		// One large sync at the end would delay the syncs of the log.
+		if err := r.copy.SyncAndVerify(); err != nil {
+			return err
+		}
 	}
-	return r.copy.SyncAndVerify() // one large sync at the end would delay the syncs of the log
+	return nil
 }
 
 // beginRewrite creates the new file for a copy of liveBytes, and sets m.rewrite.
@@ -163,11 +172,12 @@ func (r *rewrite) advance(s *Store, d *draft) (err error) {
 }
 
 // mirror repeats a commit's changes in the part of the file that the rewrite has copied already. If
-// that fails, the rewrite is dropped, and begins again later.
-func (m *Machine) mirror(changes []tree.Entry, size int64) {
+// that fails, the rewrite is dropped, and begins again later. The commit has made the old file
+// larger by growth.
+func (m *Machine) mirror(changes []tree.Entry, growth int64) {
 	if r := m.rewrite; r != nil {
 		var err error
-		r.pendingBytes += size
+		r.pendingBytes += rewriteLead * growth
 		r.copy, err = r.copy.Merge(changes[:tree.Below(changes, r.next)])
 		if err != nil {
 			m.dropRewrite()

@@ -105,6 +105,9 @@ func (v Version) Garbage() int64 {
 	return v.File.end - firstNode - v.Live
 }
 
+// FileBytes returns the size of all nodes in the file, including the garbage.
+func (v Version) FileBytes() int64 { return v.Live + v.Garbage() }
+
 // Create makes an empty file, and returns its empty Version. The caller holds the file, and must
 // release it.
 func (p *Pool) Create(path string) (Version, error) {

@@ -4,8 +4,8 @@ package quictransport
 // leaves, and may send its next command at once. The peer still serves the first request, so the
 // call stays in forwardLaneSet.calls, unawaited, until the reply comes.
 //
-// Unawaited calls have limits of their own, which equal those of the awaited ones, and the peer
-// accepts the sum of both. So an early answer never causes the refusal of a later request.
+// Unawaited calls have limits of their own, which are no higher than those of the awaited ones. The
+// peer accepts the sum of both, so an early answer never causes the refusal of a later request.
 
 // leave lets the caller of request id go without the reply, and reports whether it may.
 func (c *conn) leave(id uint64) bool {
@@ -13,7 +13,9 @@ func (c *conn) leave(id uint64) bool {
 	set.mu.Lock()
 	defer set.mu.Unlock()
 	pending, ok := set.calls[id]
-	if !ok || set.unawaited >= limits.Forwards || set.unawaitedBytes+pending.bytes > limits.ForwardBytes {
+	// The peer keeps its reserve for small requests out of both halves of its limit.
+	room := limits.ForwardBytes - smallReserve(limits.ForwardBytes)
+	if !ok || set.unawaited >= limits.Forwards || set.unawaitedBytes+pending.bytes > room {
 		return false
 	}
 	pending.leftAt = c.t.now()

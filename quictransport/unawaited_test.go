@@ -33,8 +33,9 @@ func holdRequests(n *node) (release chan struct{}) {
 // Callers leave with an early answer up to a limit, and then wait for their replies. The peer,
 // which is slow, refuses none of their requests.
 func TestEarlyAnswersCauseNoRefusal(t *testing.T) {
-	const requests, size = 3, 1000
-	limits := map[string]Limits{"count": {Forwards: requests}, "bytes": {ForwardBytes: requests * size}}
+	// The reserve for small requests takes the room of one more.
+	const requests, size = 31, 2 * maxAlwaysSmall
+	limits := map[string]Limits{"count": {Forwards: requests}, "bytes": {ForwardBytes: (requests + 1) * size}}
 	for name, limit := range limits {
 		t.Run(name, func(t *testing.T) {
 			simulated(t, func(t *testing.T, w *testNetwork) {

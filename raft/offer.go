@@ -8,7 +8,7 @@ import (
 
 // Among two or three voters, the leader and any follower are a quorum. So a follower can commit an
 // entry by itself, once it knows that the entry is on the leader's disk and on its own. The leader
-// says how far its disk has come in an offer. The follower then commits a round trip before the
+// sends the last index on its disk as an offer. The follower then commits a round trip before the
 // leader could tell it to:
 //
 //  1. Follower B forwards a command. Leader A appends it at 21, and its host calls Offer.
@@ -32,7 +32,7 @@ func (c *Core) Offer() {
 	}
 }
 
-// advanceOffer raises the leader's offer as far as its host has asked, and its disk has come.
+// advanceOffer raises the leader's offer to what its host has asked for, if that is on its disk.
 func (c *Core) advanceOffer() {
 	i := min(c.lead.toOffer, c.log.durable)
 	if i > c.CommitBound() && c.mayOffer() {
@@ -70,8 +70,8 @@ func (c *Core) CommitBound() wire.Index {
 func (c *Core) Offered() wire.Index { return c.offered }
 
 // offerFor returns the offer that messages to f carry, or 0 if the commit index says as much. A
-// learner gets none, because its disk does not count. Nor does a silent voter, because it could not
-// tell a read that it has not used the offer (isOfferUnused).
+// learner gets none, because its disk does not count. Nor does a silent voter, because reads would
+// then have to wait for its answer (isOfferUnused).
 func (c *Core) offerFor(f *progress.Follower) wire.Index {
 	if f == nil || f.Kind() != voter || c.isInactive(f) || c.offered <= c.commit {
 		return 0

@@ -9,8 +9,9 @@ import (
 )
 
 // reads holds the linearizable reads that wait for a read index (thesis section 6.4). The read
-// index is the leader's CommitBound, and is valid once the leader has confirmed that it still
-// leads. On a leader, each read passes through two lists:
+// index is the leader's CommitBound, or its commit index if no follower has used the offer. It is
+// valid once the leader has confirmed that it still leads. On a leader, each read passes through
+// two lists:
 //
 //	waiting   until an entry of this term is committed, and the next Ready is taken
 //	started   in a round, until a majority has answered that round and the index is committed

@@ -26,8 +26,6 @@ type Status struct {
 	Commit  wire.Index
 	Handed  wire.Index
 	Applied wire.Index
-	// CommitBound is what Core.CommitBound returns.
-	CommitBound wire.Index
 	// Last is the last index of the log. Durable is the highest index whose entry is on disk here.
 	Last    wire.Index
 	Durable wire.Index
@@ -82,7 +80,6 @@ func (c *Core) Status() Status {
 		Vote:         c.vote,
 		Leader:       c.leader,
 		Commit:       c.commit,
-		CommitBound:  c.CommitBound(),
 		Handed:       c.apply.handedOut,
 		Applied:      c.apply.applied,
 		Last:         c.log.last(),

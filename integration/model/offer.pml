@@ -281,7 +281,8 @@ inline check(n) {
 		readAt = commit[a];
 		for (b : 0 .. N - 1) {
 			if
-			:: b != a && IS_VOTER(membership[a], b) && (term[b] != term[a] || ANSWERS(b) > commit[a]) -> readAt = READ_INDEX(a)
+			:: b != a && IS_VOTER(membership[a], b) && (term[b] != term[a] || MIN(sentOffer[AT(term[a], b)], ANSWERS(b)) > commit[a]) ->
+				readAt = READ_INDEX(a)
 			:: else
 			fi
 		}

@@ -79,7 +79,7 @@ type Follower struct {
 	commit wire.Index
 	// round is the highest read round that the follower has answered.
 	round uint64
-	// stored is how far the follower's disk had come when it answered that round.
+	// stored is the last index on the follower's disk when it answered that round.
 	stored wire.Index
 	// offered is the highest offer that the follower was sent.
 	offered wire.Index
@@ -165,8 +165,8 @@ func (f *Follower) Heard() { f.quietTicks = 0 }
 // Unheard records that nothing came from the follower for at least the given number of ticks.
 func (f *Follower) Unheard(ticks int) { f.quietTicks = max(f.quietTicks, ticks) }
 
-// AnsweredRound records that the follower answered read round r, when its disk had come up to
-// stored.
+// AnsweredRound records that the follower answered read round r, when stored was the last index on
+// its disk.
 func (f *Follower) AnsweredRound(r uint64, stored wire.Index) {
 	if r >= f.round {
 		f.round, f.stored = r, stored

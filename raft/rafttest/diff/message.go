@@ -174,7 +174,7 @@ func fromOurs(m *wire.Message) message {
 		common.round = m.Context
 		common.index = 0 // our reply has the commit index here, the reference's has none
 		if m.Type == wire.MsgHeartbeatReply {
-			common.commit = 0 // nor does it say how far its disk has come
+			common.commit = 0 // nor does it send the last index on its disk
 		}
 	case wire.MsgReadIndex:
 		common.senderCounts, common.reject = m.SenderCounts(), false

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 
-	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/status/findings"
@@ -66,8 +65,11 @@ func restoredText(t *task) string {
 // up to an @. A URL with a password there is refused, but the attempt is logged, and must not
 // reveal the password.
 func backupText(t *task) string {
-	var b catalog.Backup
+	var b ops.BackupChange
 	if json.Unmarshal(t.payload, &b) != nil || b.IsZero() {
+		if b.Force {
+			return "none, by force"
+		}
 		return "none"
 	}
 	// Without an @, LastIndex gives -1 and the whole URL is kept.

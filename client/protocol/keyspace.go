@@ -74,7 +74,8 @@ const (
 	KeyspaceHash KeyspaceOp = 23
 	// KeyspaceBackupSettings reads the cluster's backup settings. The answer is a catalog.Backup as
 	// JSON, in a ReplyExport. KeyspaceSetBackup replaces those settings by the ones in
-	// Request.Value. Neither names a keyspace.
+	// Request.Value. With the field "force", empty settings stop a backup that lacks writes.
+	// Neither names a keyspace.
 	KeyspaceBackupSettings KeyspaceOp = 24
 	KeyspaceSetBackup      KeyspaceOp = 25
 )

@@ -667,7 +667,11 @@ var settingSteps = []crossingStep{
 	}, (*crossing).configureBackup},
 	{"backup stop", rows(ops.ConfigureBackup), onCluster(1, (*crossing).backupRuns), func(w *crossing, _ *tenant) {
 		w.ask(nil, property.Backup)
-		w.must(w.give(callFor((*client.Client).ConfigureBackup, catalog.Backup{})))
+		stop := callFor((*client.Client).ConfigureBackup, catalog.Backup{})
+		if w.lacksQuorum() {
+			stop = func(ctx context.Context, c *client.Client) error { return c.ForceStopBackup(ctx) }
+		}
+		w.must(w.give(stop))
 		w.forgetSaved()
 	}},
 }

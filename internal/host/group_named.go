@@ -95,7 +95,7 @@ func (h *Host) awaitOpenOrDeleted(ctx context.Context, id GroupID) error {
 	g := h.Group(id)
 	deadline := time.Now().Add(openElections * h.cfg.ElectionTimeout)
 	for delay := time.Millisecond; ; delay = min(2*delay, h.cfg.Heartbeat) {
-		err := g.readWithoutQuery(ctx)
+		err := g.CatchUp(ctx)
 		if err == nil || !g.inCatalog() {
 			return nil
 		}
@@ -110,8 +110,9 @@ func (h *Host) awaitOpenOrDeleted(ctx context.Context, id GroupID) error {
 	}
 }
 
-// readWithoutQuery makes a linearizable read at the replica that Query would use.
-func (g *Group) readWithoutQuery(ctx context.Context) error {
+// CatchUp makes a linearizable read at the replica that Query would use, without a query. It is
+// exported for flotilla's own packages.
+func (g *Group) CatchUp(ctx context.Context) error {
 	entry, _ := g.host.View().PeekGroup(g.id)
 	if g.host.engine.HasApplied(g.id, entry.SinceOf(g.host.NodeID())) {
 		// With CodeNotLeader, the local replica says that it has stopped applying.

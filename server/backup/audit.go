@@ -384,7 +384,7 @@ func (s *Shipper) serveProgress(context.Context, flotilla.NodeID, peerrpc.None) 
 		if m != nil && r.Err == nil && slices.Contains(r.Voters, s.host.NodeID()) {
 			latest, _ := m.Latest()
 			isSteady := r.Asleep || r.SteadyTicks >= steadyTicks
-			leads := r.Leader == s.host.NodeID() && r.Applied == r.CommitBound && isSteady
+			leads := s.node.LeadsUpToDate(&r) && isSteady
 			all.Of = append(all.Of, replicaProgress{r.ID, r.Term, r.Commit, latest, leads})
 		}
 	}

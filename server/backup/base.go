@@ -65,8 +65,10 @@ type jobs struct {
 	// backup's Series at that time, a number that changes when the backup starts over.
 	lastCatalog       *catalog.View
 	lastCatalogSeries uint64
-	// catalogs uploads the catalogs. mu does not guard it.
+	// catalogs uploads the catalogs. The keys of hurried are the groups whose next snapshot is not
+	// to wait for its interval. mu guards neither.
 	catalogs catalogWriter
+	hurried  sync.Map
 }
 
 func (j *jobs) has(g flotilla.GroupID) bool {
@@ -237,7 +239,8 @@ func (s *Shipper) saveOtherGroups(t *target, view *catalog.View) {
 		if inside.Group(s.host.Group(g.ID)).LastCommand() > at.Index {
 			interval = s.jobs.saveInterval(g.ID, t.settings)
 		}
-		if missing || (r.Applied > at.Index && at.snapshotOlderThan(interval)) {
+		_, isHurried := s.jobs.hurried.LoadAndDelete(g.ID)
+		if missing || (r.Applied > at.Index && (isHurried || at.snapshotOlderThan(interval))) {
 			s.beginJob(g.ID, workSnapshots, snapshotTimeout, func(ctx context.Context) error {
 				_, err := s.saveGroup(ctx, t, g.ID)
 				return err
@@ -276,7 +279,7 @@ func (s *Shipper) saveCatalog(t *target, view *catalog.View) {
 
 	j.mu.Unlock()
 	lost := s.audits.of(wire.MetadataGroup).Baseless
-	if current && !lost && !j.catalogs.isWholeDue(t) {
+	if _, isWholeDue := j.catalogs.dueIndex(t); current && !lost && !isWholeDue {
 		return
 	}
 
@@ -291,6 +294,8 @@ func (s *Shipper) saveCatalog(t *target, view *catalog.View) {
 		}
 		if !isSaved {
 			if err := s.uploadCatalog(ctx, t, view); err != nil {
+				// A part of the upload may be stored, so the last catalog may not be the newest.
+				j.setLastCatalog(nil, 0)
 				return err
 			}
 		}

@@ -80,14 +80,9 @@ func (run *catalogRun) isOver(t *target, now int64) bool {
 // forget makes the next catalog a whole one.
 func (w *catalogWriter) forget() { w.run.Store(nil) }
 
-// isWholeDue reports whether the catalog must be saved even if it has not changed. The newest
-// catalog never expires. If it stayed a diff, its anchors would keep deleted tenants for ever.
-func (w *catalogWriter) isWholeDue(t *target) bool {
-	_, isDue := w.dueIndex(t)
-	return isDue
-}
-
-// dueIndex is like isWholeDue, and also returns the index of the diff that is to be replaced.
+// dueIndex reports whether the catalog must be saved even if it has not changed, and returns the
+// index of the diff that is to be replaced. The newest catalog never expires. If it stayed a diff,
+// its anchors would keep deleted tenants for ever.
 func (w *catalogWriter) dueIndex(t *target) (_ wire.Index, isDue bool) {
 	if run := w.run.Load(); run != nil && run.hasDiffs && run.isOver(t, time.Now().UnixMilli()) {
 		return run.newest, true

@@ -13,9 +13,7 @@ import (
 	"filippo.io/age"
 
 	"flotilla/catalog"
-	"flotilla/internal/format/property"
 	"flotilla/internal/inside"
-	"flotilla/quictransport/peerrpc"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"
@@ -102,22 +100,18 @@ func (s *Shipper) open(b catalog.Backup) (t *target, err error) {
 //
 // Every node that is up must be able to use the bucket, or the error has CodeConflict. So it has
 // for a directory that has lost the cluster's backup, unless b asks for a new series. Wrong
-// settings are CodeBadRequest.
+// settings are CodeBadRequest. The end of the backup is refused with CodeUnsafe unless the backup
+// has all writes that were acknowledged before the call (see ForceStop).
 func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
-	// Reading the settings brings the local catalog up to date.
-	if _, err := s.host.Admin().Settings(ctx); err != nil {
+	if b.IsZero() {
+		return s.stopAfter(ctx, s.awaitAllShipped)
+	}
+	was, err := s.settingsBefore(ctx, b)
+	if err != nil {
 		return err
 	}
 
-	was := s.host.View().Backup()
-	if !was.IsZero() && !isAt(b, was.To, was.Endpoint) {
-		s.learnWhosePlace(ctx, was)
-	}
-	if b.IsZero() {
-		return s.endBackup(ctx, was, b)
-	}
-
-	b, err := s.fillInOmitted(ctx, b, was)
+	b, err = s.fillInOmitted(ctx, b, was)
 	if err != nil {
 		return err
 	}
@@ -160,19 +154,17 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 	return inside.Admin(s.host).SetBackup(ctx, t.settings)
 }
 
-// endBackup replaces the settings was by none, for which IsZero is true.
-func (s *Shipper) endBackup(ctx context.Context, was, none catalog.Backup) error {
-	if was.IsZero() {
-		// There is no backup to end. But a restore of the cluster may have left the backup's
-		// settings out, and marked them as missing. Clear that mark, since the operator wants
-		// no backup.
-		return inside.Admin(s.host).SettleMissing(ctx, "", property.Backup)
+// settingsBefore returns the present settings, which are about to be replaced by next.
+func (s *Shipper) settingsBefore(ctx context.Context, next catalog.Backup) (catalog.Backup, error) {
+	// Reading the settings brings the local catalog up to date.
+	if _, err := s.host.Admin().Settings(ctx); err != nil {
+		return catalog.Backup{}, err
 	}
-	soon, cancel := context.WithTimeout(ctx, shipNowTimeout)
-	defer cancel()
-	// Have every reachable node upload its latest changes before the backup ends.
-	shipNowService.Gather(soon, s.host, s.host.Reached(), peerrpc.None{})
-	return inside.Admin(s.host).SetBackup(ctx, none)
+	was := s.host.View().Backup()
+	if !was.IsZero() && !isAt(next, was.To, was.Endpoint) {
+		s.learnWhosePlace(ctx, was)
+	}
+	return was, nil
 }
 
 // completeSettings returns the operator's settings b with their defaults, life and series filled

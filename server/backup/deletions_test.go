@@ -76,7 +76,7 @@ func TestDeletionWaitsForTheBackup(t *testing.T) {
 			c.moveBackup()
 		}},
 		"the backup is stopped first": {1, func(c *cluster, g flotilla.GroupID) {
-			check(c.t, c.nodes[1].Configure(c.t.Context(), catalog.Backup{}))
+			check(c.t, c.nodes[1].ForceStop(c.t.Context()))
 			c.wait(3 * shipInterval)
 			c.expectKept(g, true)
 			c.moveBackup()

@@ -55,6 +55,7 @@
 //	catalogwriter.go   saving a catalog whole, or as a diff
 //	catalogdigest.go   recognizing that the catalog is saved already
 //	configure.go       checking and storing the settings
+//	stop.go            ending the backup, once it has all acknowledged writes
 //	probe.go           checking that every node can use a place
 //	lastsettings.go    the last settings for a place, with which a change is compared
 //	folder.go          choosing the folder of the cluster's life

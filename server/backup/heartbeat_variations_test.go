@@ -111,7 +111,7 @@ func TestCloneThatLeavesAtOnceLeadsToNoPurge(t *testing.T) {
 		defer clone.killAll()
 		clone.startAll()
 		c.wait(heartbeatPoll)
-		check(t, clone.nodes[1].Configure(t.Context(), catalog.Backup{}))
+		check(t, clone.nodes[1].ForceStop(t.Context()))
 		left, err := clone.nodes[1].handleShowLeftLives(t.Context(), ops.None{})
 		if len(left.Lives) > 0 || err != nil {
 			t.Errorf("the clone has left %+v: %v", left, err)

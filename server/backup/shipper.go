@@ -194,6 +194,7 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	lagService.Serve(s.host, s.serveLag)
 	savedRowService.Serve(s.host, s.serveSavedRow)
 	shipNowService.Serve(s.host, s.serveShipNow)
+	lastWritesService.Serve(s.host, s.serveLastWrites)
 	gossipService.Serve(s.host, s.serveGossip)
 	entriesService.Serve(s.host, s.serveEntries)
 	clockService.Serve(s.host, s.serveClock)

@@ -3,9 +3,7 @@ package etcd_test
 import (
 	"context"
 	"fmt"
-	"net"
 	"slices"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,23 +14,9 @@ import (
 	"flotilla"
 	"flotilla/internal/admin/status/diagnose"
 	"flotilla/internal/format/mvccwire"
-	"flotilla/quictransport/quictest"
 	"flotilla/server/etcd/etcdtest"
 	"flotilla/server/internal/dryrun"
 )
-
-// oneWaySocket loses all that it sends to one address, while that is set.
-type oneWaySocket struct {
-	*quictest.Endpoint
-	losesTo atomic.Pointer[string]
-}
-
-func (s *oneWaySocket) WriteTo(datagram []byte, to net.Addr) (int, error) {
-	if addr := s.losesTo.Load(); addr != nil && *addr == to.String() {
-		return len(datagram), nil
-	}
-	return s.Endpoint.WriteTo(datagram, to)
-}
 
 // unheardCluster has a keyspace on three of its four nodes, and can keep the leader from hearing
 // its followers.
@@ -40,7 +24,7 @@ type unheardCluster struct {
 	*etcdtest.Cluster
 	t       *testing.T
 	group   flotilla.GroupID
-	sockets map[flotilla.NodeID]*oneWaySocket
+	sockets map[flotilla.NodeID]*lossySocket
 	conns   map[flotilla.NodeID]*grpc.ClientConn
 	// origin and follower are the other voters, and outsider has no replica.
 	leader, origin, follower, outsider flotilla.NodeID
@@ -49,14 +33,14 @@ type unheardCluster struct {
 func newUnheardCluster(t *testing.T) *unheardCluster {
 	c := &unheardCluster{
 		t:       t,
-		sockets: map[flotilla.NodeID]*oneWaySocket{},
+		sockets: map[flotilla.NodeID]*lossySocket{},
 		conns:   map[flotilla.NodeID]*grpc.ClientConn{},
 	}
 	c.Cluster = etcdtest.Simulate(t, etcdtest.Options{
 		Nodes:     4,
 		RoundTrip: 10 * time.Millisecond,
 		Host: func(cfg *flotilla.Config) {
-			c.sockets[cfg.NodeID] = &oneWaySocket{Endpoint: cfg.Conn.(*quictest.Endpoint)}
+			c.sockets[cfg.NodeID] = &lossySocket{PacketConn: cfg.Conn}
 			cfg.Conn = c.sockets[cfg.NodeID]
 		},
 	})

@@ -3,7 +3,6 @@ package etcd
 import (
 	"context"
 	"fmt"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -15,10 +14,6 @@ import (
 	"flotilla/raft/wire"
 	"flotilla/server/link"
 )
-
-// statusWait is how long a leader's Status waits for the writes that followers have acknowledged.
-// It covers a round trip between continents.
-const statusWait = 250 * time.Millisecond
 
 // hashHandler returns the handler of etcd's Hash or HashKV, as op says, which hashes this node's
 // replica. The read is linearizable, so the replica catches up first, and all nodes of an idle
@@ -37,8 +32,7 @@ func hashHandler(op mvccwire.Op) func(*call, []byte) (encoded, error) {
 // response then also has this keyspace's identity, by which the link recognizes its source.
 func (c *call) status([]byte) (encoded, error) {
 	c.isDiagnostic = true
-	// Scripts take the leader's revision for the latest. Without a quorum, an older one must do.
-	_ = c.server.node.AwaitCommitBounds(c.ctx, statusWait, c.keyspace.id)
+	c.server.node.AwaitCommitBounds(c.ctx, c.keyspace.id)
 	summary, err := c.summary(staleRead)
 	if err != nil {
 		return nil, err

@@ -113,14 +113,16 @@ func TestCompactionRightBehindAWriteKeepsWatches(t *testing.T) {
 	})
 }
 
-// lossySocket is a socket that loses all packets while dropAll is set.
+// lossySocket is a socket that loses all packets while dropAll is set, and those that it sends to
+// the address losesTo.
 type lossySocket struct {
 	net.PacketConn
 	dropAll atomic.Bool
+	losesTo atomic.Pointer[string]
 }
 
 func (s *lossySocket) WriteTo(p []byte, to net.Addr) (int, error) {
-	if s.dropAll.Load() {
+	if addr := s.losesTo.Load(); s.dropAll.Load() || (addr != nil && *addr == to.String()) {
 		return len(p), nil
 	}
 	return s.PacketConn.WriteTo(p, to)

@@ -136,8 +136,7 @@ func (n *Node) serveSpace(ctx context.Context, _ flotilla.NodeID, q spaceRequest
 		return spaceReply{}, notServing(q.Group)
 	}
 
-	// The leader's figures count as current. Without a quorum, older ones must do.
-	_ = n.AwaitCommitBounds(ctx, replicaTimeout/2, q.Group)
+	n.AwaitCommitBounds(ctx, q.Group)
 	replica, _ := n.host.Replica(q.Group)
 	space := ops.Space{Node: n.host.NodeID()}
 	if q.Prefixes {

@@ -15,10 +15,6 @@ import (
 // rateSeconds is the number of whole seconds over which writes are averaged.
 const rateSeconds = 10
 
-// figuresTimeout is how long the figures wait for a leader's last writes. It covers a round trip
-// between continents, and leaves the status of a keyspace that is stuck in time.
-const figuresTimeout = 250 * time.Millisecond
-
 // Figures returns the status of every keyspace of the cluster as far as this node knows it, sorted
 // by name: its size, number of keys, rate of writes, and so on. It is meant to be assigned to
 // server.Config.Keyspaces. It wakes no group and opens no file.
@@ -39,8 +35,7 @@ func (n *Node) FiguresOf(keyspaces []catalog.Keyspace) []protocol.KeyspaceStatus
 	for i, named := range keyspaces {
 		groups[i] = named.Group
 	}
-	// Commands take the leader's revision for the latest. Without a quorum, an older one must do.
-	_ = n.AwaitCommitBounds(n.ctx, figuresTimeout, groups...)
+	n.AwaitCommitBounds(n.ctx, groups...)
 
 	list := make([]protocol.KeyspaceStatus, len(keyspaces))
 	// refused has the keyspaces that may not grow, because their nodes lack disk space.

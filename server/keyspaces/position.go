@@ -76,7 +76,7 @@ func (p *sharedPosition) get(
 // as it does without a quorum, Position returns LocalPosition.
 func (f *Feed) Position(ctx context.Context) watch.Position {
 	host, group := f.node.Host(), f.monotonicGroup
-	if replica, _ := host.Replica(f.group); group.Condition().Serves() && f.node.leadsUpToDate(&replica) {
+	if replica, _ := host.Replica(f.group); group.Condition().Serves() && f.node.LeadsUpToDate(&replica) {
 		return f.LocalPosition()
 	}
 	now, ok := f.sharedPosition.get(ctx, func(ctx context.Context) (watch.Position, error) {

@@ -23,7 +23,7 @@ func (n *Node) serveSizes(_ context.Context, _ flotilla.NodeID, ids []flotilla.G
 				Applied: applied,
 				Quota:   s.Quota,
 				Bytes:   s.Size,
-				Leads:   n.leadsUpToDate(&replica),
+				Leads:   n.LeadsUpToDate(&replica),
 				Tenant: ops.Tenant{
 					Known:  true,
 					Link:   machine.Link().Append(nil),

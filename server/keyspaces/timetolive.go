@@ -60,7 +60,7 @@ func (l *leases) serveTimeToLive(ctx context.Context, _ flotilla.NodeID, q lease
 	}
 	// A follower may have acknowledged a renewal that the queue has yet to learn of. The read in
 	// isGone waits for that.
-	if replica, _ := l.node.host.Replica(g); !l.node.leadsUpToDate(&replica) {
+	if replica, _ := l.node.host.Replica(g); !l.node.LeadsUpToDate(&replica) {
 		if _, err := l.isGone(ctx, g, lease); err != nil {
 			return nil, err
 		}

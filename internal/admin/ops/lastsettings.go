@@ -20,6 +20,13 @@ var ShowLastSettings = NewCommand[BackupPlace, LastSettings](Op{
 	Traits: LongTimeout,
 })
 
+// BackupChange is the value of ConfigureBackup, as JSON.
+type BackupChange struct {
+	catalog.Backup
+	// Force lets zero settings end a backup that may lack acknowledged writes.
+	Force bool `json:"force,omitzero"`
+}
+
 // PlaceOf returns the request of ShowLastSettings for the place of b.
 func PlaceOf(b catalog.Backup) BackupPlace {
 	return BackupPlace{URL: b.To, Endpoint: b.Endpoint, Region: b.Region, Credentials: b.Credentials}

@@ -37,6 +37,8 @@ type Part struct {
 // Backup is the continuous backup. A zero ops.BackupPlace stands for the cluster's own location.
 type Backup interface {
 	Configure(context.Context, catalog.Backup) error
+	// ForceStop ends the backup even if it lacks acknowledged writes.
+	ForceStop(context.Context) error
 	// Past reports what the backup contains of names that are free.
 	Past(context.Context, ops.PastRequest) (ops.Pasts, error)
 	// Compare compares the backup with the replicas that have survived the loss of a quorum.

@@ -68,9 +68,10 @@ func Command(sh *shell.Shell) *cli.Command {
 				Action: sh.Action(backupShow),
 			},
 			{
-				Name:   "stop",
-				Usage:  "stop the continuous backup; what it has stored is kept",
-				Flags:  connect.Flags(shell.YesFlag()),
+				Name:  "stop",
+				Usage: "upload the last writes, and stop the continuous backup; what it has stored is kept",
+				Flags: connect.Flags(shell.YesFlag(),
+					cmdline.Toggle("force", "stop even if the last writes are not uploaded, as when the bucket is gone")),
 				Action: sh.Action(backupStop),
 			},
 			{
@@ -154,7 +155,7 @@ func backupShow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 }
 
 func backupStop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	yes := s.On("yes")
+	yes, force := s.On("yes"), s.On("force")
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		was, err := c.BackupSettings(ctx)
 		// Send the request even if was is zero, because the node that answered may not know of the
@@ -163,10 +164,17 @@ func backupStop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 			l := shell.Loss{
 				Question: "Stop the backup?",
 				Costs:    stopCosts(was),
-				Yes:      yes,
+				Yes:      yes || force,
 			}
-			err = c.ConfirmAndRun(sh, l, func(ctx context.Context) error {
-				return c.ConfigureBackup(ctx, catalog.Backup{})
+			if force && !was.IsZero() {
+				l.Costs = append(l.Costs, "the backup may lack the last writes")
+			}
+			// The node asks every group, which can take longer than --timeout.
+			err = sh.ConfirmAndRun(c.BaseCtx, l, func() error {
+				if force {
+					return c.ForceStopBackup(c.BaseCtx)
+				}
+				return c.ConfigureBackup(c.BaseCtx, catalog.Backup{})
 			})
 		}
 		if err != nil {

@@ -1,0 +1,232 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/format/property"
+	"flotilla/internal/inside"
+	"flotilla/internal/util/syncutil"
+	"flotilla/quictransport/peerrpc"
+	"flotilla/raft/wire"
+)
+
+// An operator who stops the backup may tear the cluster down next. So the backup stops only after
+// each group's leader has confirmed that all writes from before the request are uploaded.
+
+const (
+	// A stop waits up to lateAfter for a group. It gives up sooner if the group has had no leader,
+	// or failing uploads, for stopWait. stopPoll is the pause between two questions to a leader.
+	stopWait = 5 * time.Second
+	stopPoll = 100 * time.Millisecond
+	// stopConcurrency is how many groups a stop checks at a time.
+	stopConcurrency = 64
+)
+
+// lastWritesService asks a group's leader to upload the group's writes up to an index.
+var lastWritesService = peerrpc.NewService(
+	"backup.lastwrites", peerrpc.Record[lastWritesRequest](&codec), peerrpc.Record[lastWritesReply](&codec),
+)
+
+type lastWritesRequest struct {
+	Group flotilla.GroupID
+	// Index is 0 in the first request, and then that of the first reply. A busy group is always
+	// ahead of its backup, so the goal must not move.
+	Index flotilla.Index
+	// Catalog is the caller's index of group 0. A leader with an older catalog might answer for an
+	// earlier location of the backup, or not know that a restored keyspace is in use.
+	Catalog flotilla.Index
+}
+
+// lastWritesReply is zero unless the node leads the group, has a quorum, and has the catalog.
+type lastWritesReply struct {
+	Leads bool
+	// Index is that of the request. For 0, it covers all writes acknowledged before the call.
+	Index flotilla.Index
+	// IsShipped says that the backup reaches Index, and Failing that the node's uploads fail.
+	IsShipped, Failing bool
+}
+
+// ForceStop ends the backup even if it lacks acknowledged writes, which Configure refuses. The
+// nodes first upload what they can within a second.
+func (s *Shipper) ForceStop(ctx context.Context) error {
+	return s.stopAfter(ctx, func(context.Context) error { return nil })
+}
+
+// stopAfter asks all nodes for a last round, and ends the backup if check then passes.
+func (s *Shipper) stopAfter(ctx context.Context, check func(context.Context) error) error {
+	was, err := s.settingsBefore(ctx, catalog.Backup{})
+	if err != nil {
+		return err
+	}
+	if was.IsZero() {
+		// There is no backup to end. But a restore of the cluster may have left the backup's
+		// settings out, and marked them as missing. Clear that mark, since the operator wants
+		// no backup.
+		return inside.Admin(s.host).SettleMissing(ctx, "", property.Backup)
+	}
+
+	soon, cancel := context.WithTimeout(ctx, shipNowTimeout)
+	defer cancel()
+	shipNowService.Gather(soon, s.host, s.host.Reached(), peerrpc.None{})
+	if err := check(ctx); err != nil {
+		return err
+	}
+	return inside.Admin(s.host).SetBackup(ctx, catalog.Backup{})
+}
+
+// awaitAllShipped waits until the backup has every write that was acknowledged before the call. It
+// fails with CodeUnsafe at the first group for which that is not confirmed in time.
+func (s *Shipper) awaitAllShipped(ctx context.Context) error {
+	checks, running := errgroup.WithContext(ctx)
+	checks.SetLimit(stopConcurrency)
+	for g := range s.host.View().Live() {
+		// The successor of an unfinished restore has had no client yet.
+		if g.Stage().AwaitsName() || running.Err() != nil {
+			continue
+		}
+		checks.Go(func() error {
+			return s.guard.Attempt(g.ID, panicLabel, func() error { return s.awaitShipped(running, g) })
+		})
+	}
+	err := checks.Wait()
+	// A request that is cancelled has skipped groups, and has learned nothing about the others.
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	return err
+}
+
+// awaitShipped is awaitAllShipped for the group g.
+func (s *Shipper) awaitShipped(ctx context.Context, g *catalog.Group) error {
+	request := lastWritesRequest{Group: g.ID, Catalog: s.host.View().Applied}
+	began := time.Now()
+	for lastHealthy := began; ; {
+		reply := s.askLeader(ctx, request)
+		if reply.IsShipped || isDeleted(s.host.View(), g.ID) {
+			return nil
+		}
+		request.Index = max(request.Index, reply.Index)
+
+		if reply.Leads && !reply.Failing {
+			lastHealthy = time.Now()
+		}
+		isLate := time.Since(lastHealthy) >= stopWait || time.Since(began) >= lateAfter
+		if isLate || syncutil.Sleep(ctx, stopPoll) != nil {
+			return refuseStop(g, reply)
+		}
+	}
+}
+
+// askLeader sends request to the group's members, and returns the leader's reply, or zero.
+func (s *Shipper) askLeader(ctx context.Context, request lastWritesRequest) lastWritesReply {
+	ctx, cancel := context.WithTimeout(ctx, stopWait)
+	defer cancel()
+	g, _ := s.host.View().FindGroup(request.Group)
+	for a := range lastWritesService.Each(ctx, s.host, s.reachedMembers(&g), request) {
+		if a.Reply.Leads {
+			return a.Reply
+		}
+	}
+	return lastWritesReply{}
+}
+
+// serveLastWrites answers lastWritesService.
+func (s *Shipper) serveLastWrites(
+	ctx context.Context,
+	_ flotilla.NodeID,
+	request lastWritesRequest,
+) (lastWritesReply, error) {
+	id := request.Group
+	if !s.confirmLead(ctx, request) {
+		return lastWritesReply{}, nil
+	}
+
+	reply := lastWritesReply{Leads: true, Index: request.Index}
+	if reply.Index == 0 {
+		reply.Index = s.lastWriteOf(id)
+	}
+	if !s.hasShippedAnyGroup(id, reply.Index) {
+		// A snapshot that is under way may be enough.
+		if s.host.View().NameOf(id) == "" && !s.jobs.has(id) {
+			s.jobs.hurried.Store(id, nil)
+		}
+		s.shipNow(ctx)
+	}
+	reply.IsShipped = s.hasShippedAnyGroup(id, reply.Index)
+	reply.Failing = s.workErrors.first(workShipping, workKeyspace, workBases, workCatalog, workSnapshots) != ""
+	return reply, nil
+}
+
+// confirmLead reports whether this node leads the group of request, and has all its acknowledged
+// writes, as well as the caller's catalog.
+func (s *Shipper) confirmLead(ctx context.Context, request lastWritesRequest) bool {
+	id := request.Group
+	if r, here := s.host.Replica(id); !here || (r.Leader != wire.NoNode && !s.leads(id)) {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, stopWait/2)
+	defer cancel()
+	hasCatalog := func() bool { return s.host.View().Applied >= request.Catalog }
+	if !hasCatalog() {
+		_, _ = s.host.Admin().Settings(ctx) // That brings the local catalog up to date.
+	}
+	// The read also makes a group that sleeps elect a leader.
+	return hasCatalog() && inside.Group(s.host.Group(id)).CatchUp(ctx) == nil && s.leads(id)
+}
+
+// lastWriteOf returns the index that the backup must reach to have the local replica's state.
+func (s *Shipper) lastWriteOf(id flotilla.GroupID) flotilla.Index {
+	if id == wire.MetadataGroup {
+		return s.host.View().Applied
+	}
+	if m := s.node.Store().Lookup(id); m != nil {
+		index, _ := m.Latest()
+		return index
+	}
+	return inside.Group(s.host.Group(id)).LastCommand()
+}
+
+// hasShippedAnyGroup is like hasShipped, but also for the groups that are saved as snapshots.
+func (s *Shipper) hasShippedAnyGroup(id flotilla.GroupID, index flotilla.Index) bool {
+	if s.host.View().NameOf(id) != "" {
+		return s.hasShipped(id, index)
+	}
+	series := s.syncSeries()
+	if s.audits.of(id).Baseless {
+		return false
+	}
+	if id == wire.MetadataGroup {
+		saved := s.jobs.lastCatalogOf(series)
+		return saved != nil && saved.Applied >= index
+	}
+	at, known, _ := s.tracker.position(id)
+	return known && at.Index >= index && !s.isUnverified(id)
+}
+
+// refuseStop returns the error for the group g, of which last is the leader's last reply.
+func refuseStop(g *catalog.Group, last lastWritesReply) error {
+	what := fmt.Sprint("group ", g.ID)
+	if g.Name != "" {
+		what = "keyspace " + g.Name
+	}
+	var why string
+	switch {
+	case !last.Leads:
+		why = fmt.Sprintf("no leader of %s has confirmed that its last writes are uploaded", what)
+	case last.Failing:
+		why = fmt.Sprintf("uploads fail, and the last writes of %s may be missing", what)
+	default:
+		why = fmt.Sprintf("the last writes of %s are not uploaded yet", what)
+	}
+	return &wire.Error{
+		Code: wire.CodeUnsafe,
+		Detail: "the backup was not stopped: " + why + "; see `flotilla status` and repeat the command, " +
+			"or stop anyway with `flotilla backup stop --force`",
+	}
+}

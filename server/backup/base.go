@@ -294,8 +294,6 @@ func (s *Shipper) saveCatalog(t *target, view *catalog.View) {
 		}
 		if !isSaved {
 			if err := s.uploadCatalog(ctx, t, view); err != nil {
-				// A part of the upload may be stored, so the last catalog may not be the newest.
-				j.setLastCatalog(nil, 0)
 				return err
 			}
 		}

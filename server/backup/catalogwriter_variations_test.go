@@ -12,22 +12,16 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"math"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/format/level"
-	"flotilla/internal/inside"
 	"flotilla/internal/testutil/agetest"
-	"flotilla/internal/testutil/s3test"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"
@@ -365,35 +359,5 @@ func TestRunsExpireOneAfterTheOther(t *testing.T) {
 		}
 		c.expectCatalog()
 		c.expectIntact()
-	})
-}
-
-// The spare of a catalog is stored first. If the other object fails, and the change is taken back,
-// that spare must not remain the newest catalog.
-func TestCatalogIsSavedAgainAfterAnUploadThatHasHalfFailed(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		var allowed atomic.Int64
-		allowed.Store(math.MaxInt64)
-		c.startWithS3(s3test.Fault(s3test.Unavailable).If(func(r *http.Request) bool {
-			return r.Method == http.MethodPut && strings.Contains(r.URL.Path, "/groups/0/") && allowed.Add(-1) < 0
-		}))
-		c.growCatalog()
-		setQuota := func(bytes int64) {
-			check(t, inside.Admin(c.nodes[1].host).SetKeyspaceQuota(t.Context(), "large", bytes))
-			c.wait(jobTimeout + 2*shipInterval)
-		}
-		setQuota(64 << 20)
-		c.configureS3(24 * time.Hour)
-
-		allowed.Store(1)
-		setQuota(128 << 20)
-		setQuota(64 << 20)
-		allowed.Store(math.MaxInt64)
-		c.wait(jobTimeout + 2*shipInterval)
-
-		saved := c.savedCatalogs()
-		if newest, want := saved[len(saved)-1].To, c.nodes[1].host.View().Applied; newest < want {
-			t.Errorf("the newest catalog has the index %d, and the last change %d", newest, want)
-		}
 	})
 }

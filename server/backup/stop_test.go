@@ -93,12 +93,16 @@ func TestStopWaitsForTheWritesOfALeaderThatIsCutOff(t *testing.T) {
 	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")
 		c.putAndShip(g, "first")
-		leader := c.leader(g)
-		revision := c.putUnheard(leader, g)
+		// Group 0 keeps its leader, so it could end the backup at once.
+		steward := c.leader(wire.MetadataGroup)
+		if c.leader(g) == steward {
+			check(t, steward.host.Group(g).TransferLeader(t.Context(), steward.host.NodeID()%3+1))
+			c.wait(time.Second)
+		}
+		revision := c.putUnheard(c.leader(g), g)
 
 		// The two others elect a leader, which ships the write.
-		other := c.nodes[leader.host.NodeID()%3+1]
-		check(t, other.Configure(t.Context(), catalog.Backup{}))
+		check(t, steward.Configure(t.Context(), catalog.Backup{}))
 		if got, err := c.restored("a", Moment{}); err != nil || got.revision != revision {
 			t.Errorf("the ended backup has revision %d, want %d: %v", got.revision, revision, err)
 		}

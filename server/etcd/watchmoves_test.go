@@ -5,10 +5,8 @@ package etcd_test
 import (
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -111,29 +109,6 @@ func TestCompactionRightBehindAWriteKeepsWatches(t *testing.T) {
 			seen = last
 		}
 	})
-}
-
-// lossySocket is a socket that loses all packets while dropAll is set, and those that it sends to
-// the address losesTo.
-type lossySocket struct {
-	net.PacketConn
-	dropAll atomic.Bool
-	losesTo atomic.Pointer[string]
-}
-
-func (s *lossySocket) WriteTo(p []byte, to net.Addr) (int, error) {
-	if addr := s.losesTo.Load(); s.dropAll.Load() || (addr != nil && *addr == to.String()) {
-		return len(p), nil
-	}
-	return s.PacketConn.WriteTo(p, to)
-}
-
-func (s *lossySocket) ReadFrom(p []byte) (int, net.Addr, error) {
-	for {
-		if n, from, err := s.PacketConn.ReadFrom(p); err != nil || !s.dropAll.Load() {
-			return n, from, err
-		}
-	}
 }
 
 func TestWatchAtANodeThatIsCutOff(t *testing.T) {

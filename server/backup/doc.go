@@ -90,7 +90,7 @@
 //	deletions.go       keeping a deleted keyspace until it is shipped
 //	savedrow.go        keeping it until a saved catalog has its row
 //	shipnow.go         a round that comes early for it
-//	lastlook.go        checking that the place has a keyspace, before that is deleted
+//	lastlook.go        checking that the place has a group, before a deletion or a stop
 //	rekey.go           beginning a series in the same folder, without a gap
 //	coordinator.go     which node maintains the whole folder
 //	maintenance.go     sorting packs into folders

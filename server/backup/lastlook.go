@@ -14,8 +14,9 @@ import (
 
 // A position only says what was once uploaded. The place may have lost that since the last audit,
 // as when a share is replaced by a stale copy. So the leader takes a last look at the place before
-// a keyspace is deleted or discarded. That is an audit of one keyspace: it lists the packs and the
-// folder of one name, and reads only those indexes of packs that the node does not have yet.
+// a keyspace is deleted or discarded, and before the backup stops. That is an audit of one group:
+// it lists the packs and the folder of one name, and reads only those indexes of packs that the
+// node does not have yet.
 
 const (
 	// lookTimeout bounds one look. A look at a slow bucket outlasts the call that has begun it, and
@@ -88,7 +89,7 @@ func (p *sharedPacks) current(ctx context.Context, list func() packListing) *pac
 	return p.last
 }
 
-// confirmStored returns nil if the place has all that a restore of the keyspace's position needs.
+// confirmStored returns nil if the place has all that a restore of the group's position needs.
 // It returns errLookPending if it cannot tell within shipNowTimeout.
 func (s *Shipper) confirmStored(ctx context.Context, at position) error {
 	looks, id := &s.deletions.looks, lookID{s.syncSeries(), at.Group, at.Index}
@@ -141,8 +142,8 @@ func (s *Shipper) beginLook(id lookID, at position) *lastLook {
 	return look
 }
 
-// lookAt compares the stored history of a keyspace with its position. If something is missing, it
-// has that shipped again, and asks for an audit of the other keyspaces.
+// lookAt compares the stored history of a group with its position. If something is missing, it has
+// that shipped again, and asks for an audit of the other groups.
 func (s *Shipper) lookAt(series uint64, at position, packs *sharedPacks) error {
 	ctx, cancel := context.WithTimeout(s.ctx, lookTimeout)
 	defer cancel()
@@ -152,28 +153,7 @@ func (s *Shipper) lookAt(series uint64, at position, packs *sharedPacks) error {
 	}
 	defer t.close()
 
-	listed := packs.current(ctx, func() packListing {
-		// The listing also serves later looks, so it does not end with this one's time.
-		ctx, cancel := context.WithTimeout(s.ctx, lookTimeout)
-		defer cancel()
-		r := readerOf(t.bucket, t.lifeID)
-		defer s.comparisons.share(r)()
-		objects, err := r.readPacks(ctx)
-		return packListing{reader: r, packs: objects, err: err}
-	})
-	if listed.err != nil {
-		return listed.err
-	}
-
-	// A reader is not safe for concurrent use, and the one that has listed may be closed by now.
-	r, history := readerOf(t.bucket, t.lifeID), &keyspaceHistory{}
-	r.floor, r.packs, r.unreadable = listed.reader.floor, listed.reader.packs, listed.reader.unreadable
-	err = r.eachWithPacks(ctx, at.Name, wholeHistory, listed.packs, func(found *keyspaceHistory) error {
-		if found.id().Group == at.Group {
-			history.pieces = append(history.pieces, found.pieces...)
-		}
-		return nil
-	})
+	history, err := s.listStored(ctx, t, at, packs)
 	if err != nil {
 		return err
 	} else if s.syncSeries() != series {
@@ -185,7 +165,45 @@ func (s *Shipper) lookAt(series uint64, at position, packs *sharedPacks) error {
 		return nil
 	}
 	s.audits.setResult(result)
-	s.tracker.markPending(at.Group, time.Now().UnixMilli())
+	if at.Name != "" {
+		s.tracker.markPending(at.Group, time.Now().UnixMilli())
+	}
 	s.broadcastAuditMessage(ctx, auditMessage{Series: series, Wanted: true})
 	return errPlaceLacks
+}
+
+// listStored returns what the place has of the group of at. Of a group that is not a keyspace, that
+// is only its newest snapshot.
+func (s *Shipper) listStored(ctx context.Context, t *target, at position, packs *sharedPacks) (*keyspaceHistory, error) {
+	if at.Name == "" {
+		newest, found, err := readerOf(t.bucket, t.lifeID).newestSnapshot(ctx, at.Group)
+		if !found {
+			return &keyspaceHistory{}, err
+		}
+		return &keyspaceHistory{[]piece{newest}}, err
+	}
+
+	listed := packs.current(ctx, func() packListing {
+		// The listing also serves later looks, so it does not end with this one's time.
+		ctx, cancel := context.WithTimeout(s.ctx, lookTimeout)
+		defer cancel()
+		r := readerOf(t.bucket, t.lifeID)
+		defer s.comparisons.share(r)()
+		objects, err := r.readPacks(ctx)
+		return packListing{reader: r, packs: objects, err: err}
+	})
+	if listed.err != nil {
+		return nil, listed.err
+	}
+
+	// A reader is not safe for concurrent use, and the one that has listed may be closed by now.
+	r, history := readerOf(t.bucket, t.lifeID), &keyspaceHistory{}
+	r.floor, r.packs, r.unreadable = listed.reader.floor, listed.reader.packs, listed.reader.unreadable
+	err := r.eachWithPacks(ctx, at.Name, wholeHistory, listed.packs, func(found *keyspaceHistory) error {
+		if found.id().Group == at.Group {
+			history.pieces = append(history.pieces, found.pieces...)
+		}
+		return nil
+	})
+	return history, err
 }

@@ -17,7 +17,8 @@ import (
 )
 
 // An operator who stops the backup may tear the cluster down next. So the backup stops only after
-// each group's leader has confirmed that all writes from before the request are uploaded.
+// each group's leader has uploaded all writes from before the request, and has found them in a
+// listing of the bucket.
 
 const (
 	// A stop waits up to lateAfter for a group. It gives up sooner if the group has had no leader,
@@ -26,6 +27,8 @@ const (
 	stopPoll = 100 * time.Millisecond
 	// stopConcurrency is how many groups a stop checks at a time.
 	stopConcurrency = 64
+	// stopLookTries is how often a leader waits shipNowTimeout for a look before it replies.
+	stopLookTries = 3
 )
 
 // lastWritesService asks a group's leader to upload the group's writes up to an index.
@@ -158,8 +161,19 @@ func (s *Shipper) serveLastWrites(
 		}
 		s.shipNow(ctx)
 	}
-	reply.IsShipped = s.hasShippedAnyGroup(id, reply.Index)
 	reply.Failing = s.workErrors.first(workShipping, workKeyspace, workBases, workCatalog, workSnapshots) != ""
+	if !s.hasShippedAnyGroup(id, reply.Index) {
+		return reply, nil
+	}
+
+	// The next request cannot take over a slow look if the position moves, so wait for it here.
+	at, _, _ := s.tracker.position(id)
+	err := errLookPending
+	for tries := 0; err == errLookPending && tries < stopLookTries; tries++ {
+		err = s.confirmStored(ctx, at)
+	}
+	reply.IsShipped = err == nil
+	reply.Failing = reply.Failing || (err != nil && err != errLookPending && err != errPlaceLacks)
 	return reply, nil
 }
 
@@ -218,7 +232,7 @@ func refuseStop(g *catalog.Group, last lastWritesReply) error {
 	var why string
 	switch {
 	case !last.Leads:
-		why = fmt.Sprintf("no leader of %s has confirmed that its last writes are uploaded", what)
+		why = fmt.Sprintf("%s has no leader of version 0.11 or later that confirms the upload of its last writes", what)
 	case last.Failing:
 		why = fmt.Sprintf("uploads fail, and the last writes of %s may be missing", what)
 	default:

@@ -1,6 +1,8 @@
 package backup
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -187,13 +189,32 @@ func TestStopIsRefusedWhileTheCatalogIsNotSaved(t *testing.T) {
 	})
 }
 
-func TestStopNeedsNoBucketIfAllIsUploaded(t *testing.T) {
+func TestStopOfAnIdleClusterIsRefusedIfTheBucketIsGone(t *testing.T) {
 	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")
 		c.putAndShip(g, "last")
 		c.wait(10 * time.Minute) // The keyspace falls asleep.
 		c.setBucketUp(false)
+		c.expectStopRefused(c.nodes[1], "the last writes of")
+	})
+}
+
+func TestStopUploadsAgainWhatTheBucketHasLost(t *testing.T) {
+	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
+		last := c.putAndShip(c.createBackedUp("a"), "last")
+		for _, folder := range []string{"packs", "groups"} {
+			found, err := filepath.Glob(filepath.Join(c.source.URL, "*", folder))
+			if err != nil || len(found) != 1 {
+				t.Fatalf("the bucket has the folders %q: %v", found, err)
+			}
+			check(t, os.RemoveAll(found[0]))
+		}
+
 		check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{}))
+		c.expect("a", Moment{}, last)
+		if newest, err := c.reader().newestSnapshots(t.Context()); err != nil || len(newest) != 2 {
+			t.Errorf("the backup has snapshots of %d groups, want the catalog and kv: %v", len(newest), err)
+		}
 	})
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 )
 
@@ -161,6 +162,16 @@ func (s *Shipper) lookAt(series uint64, at position, packs *sharedPacks) error {
 	}
 
 	result := history.compareWith(at, t)
+	if at.Group == wire.MetadataGroup {
+		// A restore also needs the objects by which it finds the folder, and the catalogs on which
+		// the newest one builds.
+		_, registerErr := s.register(ctx, t.withCheck(s.checkMayWrite))
+		isIntact, err := s.jobs.catalogs.checkAnchors(ctx, t)
+		if err := errors.Join(registerErr, err); err != nil {
+			return err
+		}
+		result.Baseless = result.Baseless || !isIntact
+	}
 	if result.isComplete() {
 		return nil
 	}

@@ -232,7 +232,7 @@ func refuseStop(g *catalog.Group, last lastWritesReply) error {
 	var why string
 	switch {
 	case !last.Leads:
-		why = fmt.Sprintf("%s has no leader of version 0.11 or later that confirms the upload of its last writes", what)
+		why = fmt.Sprintf("no leader of %s has confirmed the upload of its last writes, which needs a quorum and version 0.11", what)
 	case last.Failing:
 		why = fmt.Sprintf("uploads fail, and the last writes of %s may be missing", what)
 	default:

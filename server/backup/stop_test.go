@@ -229,3 +229,36 @@ func TestLeaderWithAnOlderCatalogConfirmsNoStop(t *testing.T) {
 		}
 	})
 }
+
+func TestStopMakesAnEmptiedBucketRestorable(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		last := c.putAndShip(c.createBackedUp("a"), "last")
+		entries, err := os.ReadDir(c.source.URL)
+		check(t, err)
+		for _, e := range entries {
+			if !strings.HasPrefix(e.Name(), ".") { // Without the hidden ones, it counts as unmounted.
+				check(t, os.RemoveAll(filepath.Join(c.source.URL, e.Name())))
+			}
+		}
+		check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{}))
+		c.expect("a", Moment{}, last)
+	})
+}
+
+func TestStopSavesAWholeCatalogIfItsAnchorIsLost(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		c.growCatalog()
+		c.configure(catalog.Backup{})
+		c.job()
+		for _, p := range c.savedCatalogs() {
+			if !p.isDiff() {
+				check(t, os.Remove(filepath.Join(c.source.URL, p.object.Key)))
+				check(t, os.Remove(filepath.Join(c.source.URL, p.spare.Key)))
+			}
+		}
+		check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{}))
+		if saved := c.savedCatalogs(); saved[len(saved)-1].isDiff() {
+			t.Error("the newest catalog builds on one that is lost")
+		}
+	})
+}

@@ -236,7 +236,8 @@ func TestStopMakesAnEmptiedBucketRestorable(t *testing.T) {
 		entries, err := os.ReadDir(c.source.URL)
 		check(t, err)
 		for _, e := range entries {
-			if !strings.HasPrefix(e.Name(), ".") { // Without the hidden ones, it counts as unmounted.
+			// Without its hidden entries, the directory counts as unmounted.
+			if !strings.HasPrefix(e.Name(), ".") {
 				check(t, os.RemoveAll(filepath.Join(c.source.URL, e.Name())))
 			}
 		}

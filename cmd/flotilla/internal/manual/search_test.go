@@ -97,7 +97,7 @@ func TestQuestionsLeadToTheirPage(t *testing.T) {
 		"How do I move a leader?":                            "reference/placement.md",
 		"Do the nodes need NTP?":                             "install.md",
 		"How do I downgrade?":                                "upgrading.md",
-		"How do I stop the backup?":                          "backup.md reference/commands.md",
+		"How do I stop the backup?":                          "backup.md reference/backup.md reference/commands.md",
 		"How do I rotate the S3 credentials?":                "backup.md",
 		"How do I check that the backup works?":              "backup.md",
 		"How do I clone a keyspace?":                         "tenants.md backup.md",

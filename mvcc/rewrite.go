@@ -98,12 +98,8 @@ func (m *Machine) copySlices(d *draft) error {
 			return m.finishRewrite(d.sweep)
 		}
 		r.pendingBytes -= sliceBytes
-		// One large sync at the end would delay the syncs of the log.
-		if err := r.copy.SyncAndVerify(); err != nil {
-			return err
-		}
 	}
-	return nil
+	return r.copy.SyncAndVerify() // one large sync at the end would delay the syncs of the log
 }
 
 // beginRewrite creates the new file for a copy of liveBytes, and sets m.rewrite.

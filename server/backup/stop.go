@@ -223,7 +223,8 @@ func (s *Shipper) hasShippedAnyGroup(id flotilla.GroupID, index flotilla.Index) 
 	return known && at.Index >= index && !s.isUnverified(id)
 }
 
-// refuseStop returns the error for the group g, of which last is the leader's last reply.
+// refuseStop returns the error that refuses a stop because of the group g. It takes the reason from
+// last, which is the latest reply of g's leader, or zero if no leader has replied.
 func refuseStop(g *catalog.Group, last lastWritesReply) error {
 	what := fmt.Sprint("group ", g.ID)
 	if g.Name != "" {

@@ -53,7 +53,7 @@ func (r *Reader) checkTimes(
 	history *keyspaceHistory,
 	c chain,
 	s *State,
-	times *timeline,
+	times *timeOrder,
 	at time.Time,
 ) error {
 	if err := r.readAhead(ctx, c, s.index, times); err != nil {
@@ -84,7 +84,7 @@ func (r *Reader) checkTimes(
 // end, because releases up to 0.6 sort falls into the middle of an object. That costs at most the
 // changes of one sorting. The restore itself does not need those commands, so an unusable piece is
 // no error.
-func (r *Reader) readAhead(ctx context.Context, c chain, index wire.Index, times *timeline) error {
+func (r *Reader) readAhead(ctx context.Context, c chain, index wire.Index, times *timeOrder) error {
 	// Tell the timeline that the replay has reached index.
 	times.consumePieces(index, commandsSeen)
 	rest := piecesAfter(c.changes, index)
@@ -242,7 +242,7 @@ func checkSuccessors(histories []*keyspaceHistory, c chain, at time.Time) error 
 // times in one of the histories go backwards, it adds a description of that to err.
 func explainTimes(histories []*keyspaceHistory, m Moment, err error) error {
 	for _, history := range slices.Backward(histories) {
-		text := newTimeline(history).describe(0, wire.MaxNumber)
+		text := newTimeOrder(history).describe(0, wire.MaxNumber)
 		if text != "" && !m.Time.IsZero() && errors.Is(err, ErrNoMoment) {
 			return fmt.Errorf("%w; %s", err, text)
 		}
@@ -260,7 +260,7 @@ func (p *plan) checkSnapshotTimes() {
 		if p.moment.Time.IsZero() || (!used && id != wire.MetadataGroup) {
 			continue
 		}
-		if f, found := newTimeline(&keyspaceHistory{p.storedSnapshots(id)}).fallAt(p.moment.Time); found {
+		if f, found := newTimeOrder(&keyspaceHistory{p.storedSnapshots(id)}).fallAt(p.moment.Time); found {
 			what := fmt.Sprint("group ", id)
 			if id == wire.MetadataGroup {
 				what = "the list of keyspaces"

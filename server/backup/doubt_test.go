@@ -273,7 +273,7 @@ func TestBaseHidesNoFallAtTheStartOfAnObject(t *testing.T) {
 					}
 					histories, err := f.reader().histories(t.Context(), "a")
 					check(t, err)
-					falls := newTimeline(histories[0]).falls()
+					falls := newTimeOrder(histories[0]).falls()
 					if len(falls) != 1 || falls[0].low != f.time(1200).UnixMilli() {
 						t.Errorf("the falls are %v; want one, to second 1200", falls)
 					}

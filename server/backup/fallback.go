@@ -54,7 +54,7 @@ func (r *Reader) replayWithFallback(
 	search := fallback{target: target, moment: m, usable: *history}
 	for c, found := target, true; found; c, found = search.next() {
 		// times collects the recorded times during the replay, for checkTimes below.
-		times := newTimeline(history)
+		times := newTimeOrder(history)
 		// stopped says that the replay has ended at a command that lies after the moment. Otherwise
 		// it has run to the end of the chain, which may be before the moment.
 		s, stopped, err := r.replay(ctx, c, m, target.base.To, times)

@@ -131,7 +131,7 @@ func (v *inventory) trim(id records.HistoryID) {
 	}
 
 	// The life is only a part of the pieces' keys, which a timeline ignores.
-	times := newTimeline(&keyspaceHistory{v.pieces(wire.ClusterID{}, id)})
+	times := newTimeOrder(&keyspaceHistory{v.pieces(wire.ClusterID{}, id)})
 	if len(times.falls()) > 0 {
 		v.disordered[id] = true
 	}

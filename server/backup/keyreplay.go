@@ -56,7 +56,7 @@ func (x *keyReplay) run(ctx context.Context, l leg, marker Entry) (stopped bool,
 		}
 	}
 
-	times := newTimeline(l.history)
+	times := newTimeOrder(l.history)
 	times.consumePieces(c.base.To, commandsUnread)
 	err = x.advance(ctx, x.state, c.changes, func(next records.Change) (bool, error) {
 		stopped = !x.query.Until.IsZero() && next.Time > x.query.Until.UnixMilli()
@@ -259,7 +259,7 @@ func (x *keyReplay) listMarker(marker Entry) error {
 
 // checkBounds fails if a wrong clock leaves it in doubt which commands of c lie between the two
 // times of the query. times has recorded the replay.
-func (x *keyReplay) checkBounds(ctx context.Context, c chain, times *timeline) error {
+func (x *keyReplay) checkBounds(ctx context.Context, c chain, times *timeOrder) error {
 	if err := x.readAhead(ctx, c, x.state.index, times); err != nil {
 		return err
 	}

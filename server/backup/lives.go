@@ -49,8 +49,8 @@ type Life struct {
 	setBack time.Duration
 }
 
-// place returns the time by which the life is put in order.
-func (l Life) place() time.Time { return l.Began.Add(l.setBack) }
+// sortTime returns the time by which the life is put in order.
+func (l Life) sortTime() time.Time { return l.Began.Add(l.setBack) }
 
 // foundLife is a life as the listings of the bucket show it. Two kinds of object announce a life,
 // and either is enough to find it:
@@ -159,7 +159,7 @@ func describeLives(
 		lives = append(lives, l)
 	}
 	slices.SortFunc(lives, func(a, b Life) int {
-		return cmp.Or(a.place().Compare(b.place()), cmp.Compare(a.ID, b.ID))
+		return cmp.Or(a.sortTime().Compare(b.sortTime()), cmp.Compare(a.ID, b.ID))
 	})
 	return lives, nil
 }
@@ -328,11 +328,11 @@ func ranAlongside(ctx context.Context, b bucket.Bucket, earlier, later Life) (bo
 		earlier.Last = sorted
 	}
 
-	if !earlier.Last.After(later.place()) {
+	if !earlier.Last.After(later.sortTime()) {
 		return false, nil
 	}
 	isSuccessor := earlier.Cluster == later.Cluster && records.DescendsFrom(laterID, earlierID)
-	if !isSuccessor || earlier.Last.After(later.place().Add(handOverTime)) {
+	if !isSuccessor || earlier.Last.After(later.sortTime().Add(handOverTime)) {
 		return true, nil
 	}
 	// A cluster that was ever recovered gives the id of a successor also after a revert.

@@ -562,7 +562,7 @@ func runsOf(sections []records.LocatedSection) (runs [][]records.LocatedSection)
 // And if another sorting has stored the same changes undivided, a timeline skips an object that
 // ends where that one does.
 func splitRun(run []records.LocatedSection, contested map[records.Extent]bool) (runs [][]records.LocatedSection) {
-	var times timeline
+	var times timeOrder
 	previousIsAlone := false
 	for i, s := range run {
 		isAlone := times.fallsWith(s.Extent) || contested[s.Extent]

@@ -61,7 +61,7 @@ func (r *Reader) checkMillisecond(ctx context.Context, history *keyspaceHistory,
 		before = 0
 		m := Moment{Time: timeAt(at.UnixMilli() - 1)}
 		if earlier, found, _ := history.chainTo(m); found {
-			state, _, err := r.replay(ctx, earlier, m, earlier.base.To, newTimeline(history))
+			state, _, err := r.replay(ctx, earlier, m, earlier.base.To, newTimeOrder(history))
 			if err == nil {
 				before, err = state.Revision, state.Close()
 			}

@@ -338,7 +338,7 @@ func (r *Reader) replay(
 	c chain,
 	m Moment,
 	minIndex wire.Index,
-	times *timeline,
+	times *timeOrder,
 ) (s *State, stopped bool, err error) {
 	s, err = r.loadBase(ctx, c.base)
 	if err != nil {

@@ -62,10 +62,10 @@ type stretch struct {
 	unread bool
 }
 
-// timeline collects the times of one group in log order. It takes exact times from the commands
+// timeOrder collects the times of one group in log order. It takes exact times from the commands
 // that a replay reads. For the pieces before and after those commands, it uses the first and last
 // times in their extents.
-type timeline struct {
+type timeOrder struct {
 	stretches []stretch
 	// pending are the pieces that consumePieces has yet to take. reached is the index up to which
 	// the times are recorded. revision is the highest revision of the consumed pieces.
@@ -76,9 +76,9 @@ type timeline struct {
 	precedesRecovery bool
 }
 
-// newTimeline returns a timeline in which all pieces of a group are pending.
-func newTimeline(history *keyspaceHistory) *timeline {
-	t := &timeline{pending: append(history.history(), history.ofKind(records.KindSnapshot)...)}
+// newTimeOrder returns a timeline in which all pieces of a group are pending.
+func newTimeOrder(history *keyspaceHistory) *timeOrder {
+	t := &timeOrder{pending: append(history.history(), history.ofKind(records.KindSnapshot)...)}
 	// Begin with the time of the first base, because the pause between it and the first command may
 	// hide a jump of the clock.
 	if bases := history.ofKind(records.KindBase); len(bases) > 0 {
@@ -93,7 +93,7 @@ func newTimeline(history *keyspaceHistory) *timeline {
 
 // checkpoint returns a function that puts t back into its present state. Recording changes only the
 // last stretch and appends others, so the earlier ones need no copy.
-func (t *timeline) checkpoint() (rollBack func()) {
+func (t *timeOrder) checkpoint() (rollBack func()) {
 	saved := *t
 	settled := max(len(t.stretches)-1, 0)
 	last := slices.Clone(t.stretches[settled:])
@@ -104,7 +104,7 @@ func (t *timeline) checkpoint() (rollBack func()) {
 }
 
 // add records the time of what follows the index t.reached.
-func (t *timeline) add(at int64) {
+func (t *timeOrder) add(at int64) {
 	n := len(t.stretches)
 	// Extend the last stretch if at is within ordinarySkew of its end, in either direction.
 	if n > 0 && max(at-t.stretches[n-1].last, t.stretches[n-1].last-at) <= ordinarySkew {
@@ -118,7 +118,7 @@ func (t *timeline) add(at int64) {
 // time of a base, which may come from a replica that was cut off and had an old state. A bound that
 // is later than the recorded times proves nothing, and is ignored. An earlier bound shows a fall,
 // and is recorded.
-func (t *timeline) addBound(at int64) {
+func (t *timeOrder) addBound(at int64) {
 	if n := len(t.stretches); n > 0 && at < t.stretches[n-1].last-ordinarySkew {
 		t.add(at)
 	}
@@ -127,7 +127,7 @@ func (t *timeline) addBound(at int64) {
 // addCommand records the next command. Most commands carry the time of the leader that proposed
 // them. Any other has only the time at which a replica applied it, which is an upper bound, since
 // that replica may have lagged.
-func (t *timeline) addCommand(c records.Change) {
+func (t *timeOrder) addCommand(c records.Change) {
 	// Consume the pieces before c, whose commands are recorded already.
 	t.consumePieces(c.Index-1, commandsSeen)
 	if _, found := mvccwire.ReadTime(c.Data); found {
@@ -147,7 +147,7 @@ const (
 // consumePieces removes the pending pieces that end at or before index, and records the times of
 // their extents. If commandsRecorded is set, addCommand has already seen their commands, and the
 // extents of changes are skipped.
-func (t *timeline) consumePieces(index wire.Index, commandsRecorded bool) {
+func (t *timeOrder) consumePieces(index wire.Index, commandsRecorded bool) {
 	for ; len(t.pending) > 0 && t.pending[0].To <= index; t.pending = t.pending[1:] {
 		switch p := t.pending[0]; {
 		case p.Kind == records.KindSnapshot:
@@ -176,7 +176,7 @@ func (t *timeline) consumePieces(index wire.Index, commandsRecorded bool) {
 // begins before a base at index. Pieces are ordered by their ends, so the base comes first, and
 // addChanges then leaves the piece's first time out. That time must be recorded before the base's,
 // because after it, it would look like a fall.
-func (t *timeline) addStartBefore(index wire.Index) {
+func (t *timeOrder) addStartBefore(index wire.Index) {
 	i := slices.IndexFunc(t.pending, func(p piece) bool { return p.Kind == records.KindChanges })
 	if i >= 0 && t.reached <= t.pending[i].From && t.pending[i].From < index {
 		t.addBound(t.pending[i].First)
@@ -184,7 +184,7 @@ func (t *timeline) addStartBefore(index wire.Index) {
 }
 
 // addChanges records the first and last time of a piece of changes whose commands are not read.
-func (t *timeline) addChanges(e records.Extent) {
+func (t *timeOrder) addChanges(e records.Extent) {
 	// If the piece begins before t.reached, its first time belongs to an index that is recorded
 	// already. Adding that time would look like a fall, so it is left out.
 	if e.From >= t.reached || len(t.stretches) == 0 {
@@ -202,7 +202,7 @@ func (t *timeline) addChanges(e records.Extent) {
 
 // fallsWith records the next piece, whose commands are not read, and reports whether the times go
 // backwards at its beginning or within it. No other piece may be pending.
-func (t *timeline) fallsWith(e records.Extent) bool {
+func (t *timeOrder) fallsWith(e records.Extent) bool {
 	known := len(t.stretches)
 	t.pending = []piece{{Extent: e}}
 	t.consumePieces(e.To, commandsUnread)
@@ -230,7 +230,7 @@ type fall struct {
 
 // falls consumes the remaining pieces, and returns all falls. If the last command is dated in the
 // future, the step from its time back to the present counts as a fall too.
-func (t *timeline) falls() (falls []fall) {
+func (t *timeOrder) falls() (falls []fall) {
 	t.consumePieces(wire.MaxNumber, commandsUnread)
 	for i := 1; i < len(t.stretches); i++ {
 		if t.stretches[i].first < t.stretches[i-1].last {
@@ -313,7 +313,7 @@ func (f *fall) extendDoubtForward(after []stretch) {
 }
 
 // fallAt returns the first fall that puts a time in doubt.
-func (t *timeline) fallAt(at time.Time) (fall, bool) {
+func (t *timeOrder) fallAt(at time.Time) (fall, bool) {
 	for _, f := range t.falls() {
 		if f.doubtFrom <= at.UnixMilli() && at.UnixMilli() < f.doubtUntil {
 			return f, true
@@ -334,7 +334,7 @@ func (f fall) String() string {
 
 // describe says in a sentence which moments are in doubt because of the falls between the log
 // indexes first and last. It returns "" if there is no such fall.
-func (t *timeline) describe(first, last wire.Index) string {
+func (t *timeOrder) describe(first, last wire.Index) string {
 	falls := slices.DeleteFunc(t.falls(), func(f fall) bool {
 		return f.afterIndex < first || f.afterIndex > last
 	})

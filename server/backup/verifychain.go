@@ -97,7 +97,7 @@ func (r *Reader) verifyChain(
 	// The timeline collects the times of the history, to find out whether a clock was wrong.
 	// addCommand records the time of each replayed command. consumePieces records the times of the
 	// pieces up to an index.
-	times := newTimeline(history)
+	times := newTimeOrder(history)
 	times.consumePieces(c.base.To, commandsUnread)
 	err = r.advance(ctx, s, c.changes, func(next records.Change) (bool, error) {
 		times.addCommand(next)

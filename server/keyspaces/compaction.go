@@ -90,11 +90,11 @@ type compactor struct {
 	// mu guards the map of timelines and the timelines in it. Only the goroutine of tick changes
 	// the map, so that goroutine may read the map without mu.
 	mu        sync.Mutex
-	timelines map[flotilla.GroupID]*timeline
+	revisionClocks map[flotilla.GroupID]*revisionClock
 
 	// Only the goroutine that runs tick uses the fields below.
 
-	file      timelineFile
+	file      revisionClockFile
 	lastRound time.Time
 	// minStep caches the shortest step among the keyspaces' settings, and view is the catalog's
 	// view from which it was computed. minStep is 0 if no setting asks for compaction.
@@ -112,8 +112,8 @@ type compaction struct {
 func newCompactor(n *Node, dataDir string) *compactor {
 	c := &compactor{
 		node:      n,
-		timelines: map[flotilla.GroupID]*timeline{},
-		file:      timelineFile{dir: dataDir},
+		revisionClocks: map[flotilla.GroupID]*revisionClock{},
+		file:      revisionClockFile{dir: dataDir},
 	}
 	c.flagPolicy.Store(new(retention.Policy))
 	return c
@@ -132,7 +132,7 @@ func (c *compactor) tick() {
 	// Rounds are one step apart, but at most maxRoundInterval. The elapsed time is rounded to whole
 	// ticks, so that a tick that comes slightly early still counts.
 	early := time.Since(c.lastRound).Round(minRoundInterval) < min(step, maxRoundInterval)
-	idle := step == 0 && len(c.timelines) == 0
+	idle := step == 0 && len(c.revisionClocks) == 0
 	if idle || early || !c.node.host.Serving() {
 		return
 	}
@@ -175,12 +175,12 @@ func shorterStep(step time.Duration, p retention.Policy) time.Duration {
 func (c *compactor) observeAll() map[flotilla.GroupID]compaction {
 	n := c.node
 	due := map[flotilla.GroupID]compaction{}
-	kept := make(map[flotilla.GroupID]*timeline, len(c.timelines))
+	kept := make(map[flotilla.GroupID]*revisionClock, len(c.revisionClocks))
 	for _, g := range n.store.Groups() {
 		_ = n.guard.Attempt(g, panicLabelCompaction, func() error { // the guard reports a panic
-			timeline, next := c.observe(g)
-			if timeline != nil {
-				kept[g] = timeline
+			revisionClock, next := c.observe(g)
+			if revisionClock != nil {
+				kept[g] = revisionClock
 			}
 			if next.revision > 0 {
 				due[g] = next
@@ -191,14 +191,14 @@ func (c *compactor) observeAll() map[flotilla.GroupID]compaction {
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.timelines = kept
+	c.revisionClocks = kept
 	return due
 }
 
 // observe records the present revision of keyspace g in its timeline. It returns that timeline, or
 // nil if g needs none. It also returns the compaction that is due, if any.
-func (c *compactor) observe(g flotilla.GroupID) (*timeline, compaction) {
-	n, line := c.node, c.timelines[g]
+func (c *compactor) observe(g flotilla.GroupID) (*revisionClock, compaction) {
+	n, line := c.node, c.revisionClocks[g]
 	machine := n.store.Lookup(g)
 	if machine == nil {
 		return nil, compaction{}
@@ -223,7 +223,7 @@ func (c *compactor) observe(g flotilla.GroupID) (*timeline, compaction) {
 
 	switch {
 	case line == nil:
-		line = new(timeline)
+		line = new(revisionClock)
 	case !leads && summary.Revision < line.newest().revision:
 		// The replica is catching up, as after a restart, and is behind its own timeline. Keep the
 		// timeline unchanged.
@@ -292,6 +292,6 @@ func (c *compactor) compact(g flotilla.GroupID, next compaction) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	// Remember when, and up to which revision, this node last had the keyspace compacted.
-	c.timelines[g].proposed = revisionSample{time.Now(), next.revision}
+	c.revisionClocks[g].proposed = revisionSample{time.Now(), next.revision}
 	return nil
 }

@@ -30,7 +30,7 @@ func TestAutoCompactionKeepsItsRetention(t *testing.T) {
 		{Retention{Age: 2 * time.Hour, Revisions: 5}, 1, []int64{0, 0, 10, 20, 0, 25, 0}},
 		{Retention{Age: time.Hour}, 0, []int64{0, 0, 0, 0, 0, 0, 0}},
 	} {
-		var tl timeline
+		var tl revisionClock
 		var got []int64
 		s, now := mvccwire.Summary{Size: 100 + x.obsolete, SizeInUse: 100}, time.Now()
 		for _, s.Revision = range hourly {
@@ -59,7 +59,7 @@ func TestAKeyspaceIsNotCompactedBeforeItHasItsName(t *testing.T) {
 // random moments.
 func TestNoRevisionIsCompactedEarlyOrMuchTooLate(t *testing.T) {
 	for seed := range uint64(20) {
-		rng, now, tl := rand.New(rand.NewPCG(seed, 0)), time.Now(), new(timeline)
+		rng, now, tl := rand.New(rand.NewPCG(seed, 0)), time.Now(), new(revisionClock)
 		s := mvccwire.Summary{Revision: 1, Size: 2, SizeInUse: 1}
 		createdAt := []time.Time{now, now}
 		const longest = 200 * time.Second
@@ -71,7 +71,7 @@ func TestNoRevisionIsCompactedEarlyOrMuchTooLate(t *testing.T) {
 				s.Revision, createdAt = s.Revision+1, append(createdAt, now)
 			case n < 35:
 				ages := tl.ages(now)
-				tl = new(timeline)
+				tl = new(revisionClock)
 				if n < 33 {
 					tl.record(p, s.Revision, now)
 				}
@@ -99,7 +99,7 @@ func TestNoRevisionIsCompactedEarlyOrMuchTooLate(t *testing.T) {
 }
 
 func TestDamagedOrForeignAgesAreNotUsed(t *testing.T) {
-	f := timelineFile{dir: t.TempDir()}
+	f := revisionClockFile{dir: t.TempDir()}
 	ages := []keyspaceAges{{7, []revisionAge{{5000, 9}}}}
 	must(t, f.write(ages))
 	if got, err := f.read(); !reflect.DeepEqual(got, ages) {

@@ -39,7 +39,7 @@ type revisionSample struct {
 	revision int64
 }
 
-// timeline tracks the age of one keyspace's history, for automatic compaction.
+// revisionClock tracks the age of one keyspace's history, for automatic compaction.
 //
 // The retention (retention.Policy) says what to keep: every revision that was current within the
 // last Age, or a number of Revisions before the current one, or both. An Age of 0 means that only
@@ -52,7 +52,7 @@ type revisionSample struct {
 //
 // Samples can also be stored, or sent to another replica. ages encodes them for that, and
 // mergeOlder takes them in.
-type timeline struct {
+type revisionClock struct {
 	// samples are in the order of time. After record there is at least one, and only the first can
 	// be older than the retention.
 	samples []revisionSample
@@ -67,7 +67,7 @@ type timeline struct {
 	peersAsked bool
 }
 
-func (t *timeline) newest() revisionSample {
+func (t *revisionClock) newest() revisionSample {
 	if len(t.samples) == 0 {
 		return revisionSample{}
 	}
@@ -77,7 +77,7 @@ func (t *timeline) newest() revisionSample {
 // record notes that the keyspace is at revision, and forgets the samples that p does not need. It
 // adds a sample only if there is none yet, or if the revision has risen and a step has passed since
 // the last sample.
-func (t *timeline) record(p retention.Policy, revision int64, now time.Time) {
+func (t *revisionClock) record(p retention.Policy, revision int64, now time.Time) {
 	if p != t.policy {
 		t.policy, t.policySince, t.proposed = p, now, revisionSample{}
 	}
@@ -99,7 +99,7 @@ func (t *timeline) record(p retention.Policy, revision int64, now time.Time) {
 
 // due returns the revision to compact at, or 0 if no compaction is due. s has the keyspace's
 // current figures. Call it after record.
-func (t *timeline) due(s mvccwire.Summary, now time.Time) int64 {
+func (t *revisionClock) due(s mvccwire.Summary, now time.Time) int64 {
 	p, oldest := t.policy, t.samples[0]
 	// Keep both what the age asks for and what the number of revisions asks for.
 	revision := min(oldest.revision, s.Revision-p.Revisions)
@@ -139,7 +139,7 @@ type revisionAge struct {
 }
 
 // ages returns the samples in the form in which they are stored and sent.
-func (t *timeline) ages(now time.Time) []revisionAge {
+func (t *revisionClock) ages(now time.Time) []revisionAge {
 	ages := make([]revisionAge, len(t.samples))
 	for i, s := range t.samples {
 		ages[i] = revisionAge{now.Sub(s.at).Milliseconds(), s.revision}
@@ -149,7 +149,7 @@ func (t *timeline) ages(now time.Time) []revisionAge {
 
 // mergeOlder adds the samples in ages that are older than all samples of t. ages is sorted
 // oldest first.
-func (t *timeline) mergeOlder(ages []revisionAge, now time.Time) {
+func (t *revisionClock) mergeOlder(ages []revisionAge, now time.Time) {
 	var older []revisionSample
 	for _, a := range ages {
 		s := revisionSample{now.Add(-time.Duration(a.Millis) * time.Millisecond), a.Revision}

@@ -67,9 +67,9 @@ type storedAges struct {
 	CRC     uint32
 }
 
-// timelineFile reads and writes agesFile in dir. savedAt is the time of the last attempt to write
+// revisionClockFile reads and writes agesFile in dir. savedAt is the time of the last attempt to write
 // it, bytes is the size at that attempt, and failing says that the attempt failed.
-type timelineFile struct {
+type revisionClockFile struct {
 	dir     string
 	cluster wire.ClusterID
 	savedAt time.Time
@@ -79,7 +79,7 @@ type timelineFile struct {
 
 // isDue reports whether it is time to save again. step is the shortest time between two
 // compactions. A large file is saved less often, to stay within agesBytesPerSecond.
-func (f *timelineFile) isDue(step time.Duration) bool {
+func (f *revisionClockFile) isDue(step time.Duration) bool {
 	interval := min(step, saveAgesInterval)
 	rateLimit := time.Duration(f.bytes/agesBytesPerSecond) * time.Second
 	return time.Since(f.savedAt) >= max(interval, rateLimit)
@@ -87,7 +87,7 @@ func (f *timelineFile) isDue(step time.Duration) bool {
 
 // read returns the ages in the file. It returns none, and no error, if the file is missing or
 // belongs to another cluster.
-func (f *timelineFile) read() (all []keyspaceAges, err error) {
+func (f *revisionClockFile) read() (all []keyspaceAges, err error) {
 	b, err := os.ReadFile(filepath.Join(f.dir, agesFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -111,7 +111,7 @@ func (file *storedAges) isIntact() bool {
 	return file.Format == level.Floor.Format(agesFile) && file.CRC == crc32.ChecksumIEEE(file.Ages)
 }
 
-func (f *timelineFile) write(all []keyspaceAges) error {
+func (f *revisionClockFile) write(all []keyspaceAges) error {
 	ages := agesCodec.Marshal(&all)
 	f.savedAt, f.bytes = time.Now(), len(ages)
 	file := storedAges{
@@ -131,8 +131,8 @@ func (c *compactor) load() {
 			"file", agesFile, "error", err)
 	}
 	for _, k := range all {
-		c.timelines[k.Group] = new(timeline)
-		c.timelines[k.Group].mergeOlder(k.Ages, time.Now())
+		c.revisionClocks[k.Group] = new(revisionClock)
+		c.revisionClocks[k.Group].mergeOlder(k.Ages, time.Now())
 	}
 }
 
@@ -142,7 +142,7 @@ func (c *compactor) save() {
 	if !c.fileIsOutdated() {
 		return
 	}
-	err := c.file.write(c.agesOf(slices.Sorted(maps.Keys(c.timelines))))
+	err := c.file.write(c.agesOf(slices.Sorted(maps.Keys(c.revisionClocks))))
 	if err != nil && !c.file.failing {
 		c.node.log.Warn("the ages of revisions cannot be stored, so automatic compaction may come late after a restart",
 			"error", err)
@@ -155,9 +155,9 @@ func (c *compactor) save() {
 // was saved. So it is outdated only if some timeline has a sample that was younger then, or that
 // was taken later.
 func (c *compactor) fileIsOutdated() bool {
-	for _, timeline := range c.timelines {
-		ageWhenSaved := c.file.savedAt.Sub(timeline.newest().at)
-		if timeline.policy.Age > 0 && ageWhenSaved < timeline.policy.Age {
+	for _, revisionClock := range c.revisionClocks {
+		ageWhenSaved := c.file.savedAt.Sub(revisionClock.newest().at)
+		if revisionClock.policy.Age > 0 && ageWhenSaved < revisionClock.policy.Age {
 			return true
 		}
 	}
@@ -168,8 +168,8 @@ func (c *compactor) agesOf(groups []flotilla.GroupID) (all []keyspaceAges) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, g := range groups {
-		if timeline := c.timelines[g]; timeline != nil {
-			all = append(all, keyspaceAges{g, timeline.ages(time.Now())})
+		if revisionClock := c.revisionClocks[g]; revisionClock != nil {
+			all = append(all, keyspaceAges{g, revisionClock.ages(time.Now())})
 		}
 	}
 	return all
@@ -186,8 +186,8 @@ func (c *compactor) serveAges(_ context.Context, _ flotilla.NodeID, q agesReques
 func (c *compactor) inheritAges() {
 	n, peers := c.node, map[flotilla.NodeID]bool{}
 	var q agesRequest
-	for g, timeline := range c.timelines {
-		if !timeline.peersAsked && timeline.policy.Age > 0 && len(q.Groups) < maxInheriting {
+	for g, revisionClock := range c.revisionClocks {
+		if !revisionClock.peersAsked && revisionClock.policy.Age > 0 && len(q.Groups) < maxInheriting {
 			q.Groups = append(q.Groups, g)
 			for _, id := range n.votersOf(g) {
 				peers[id] = true
@@ -207,12 +207,12 @@ func (c *compactor) inheritAges() {
 
 	for _, g := range q.Groups {
 		// If there are peers and none has answered, the next call asks again.
-		c.timelines[g].peersAsked = len(replies) > 0 || len(peers) == 0
+		c.revisionClocks[g].peersAsked = len(replies) > 0 || len(peers) == 0
 	}
 	for _, reply := range replies {
 		for _, k := range reply {
-			if timeline := c.timelines[k.Group]; timeline != nil {
-				timeline.mergeOlder(k.Ages, time.Now())
+			if revisionClock := c.revisionClocks[k.Group]; revisionClock != nil {
+				revisionClock.mergeOlder(k.Ages, time.Now())
 			}
 		}
 	}

@@ -34,8 +34,8 @@ var bucketFaults = []Mutant{
 		Killer: "server/backup TestCloneThatRunsBesideItsOriginalIsNotTheLatest",
 		Edits: []Edit{{
 			"server/backup/lives.go",
-			`if !earlier.Last.After(later.place()) {`,
-			`if FAULT || !earlier.Last.After(later.place()) {`,
+			`if !earlier.Last.After(later.sortTime()) {`,
+			`if FAULT || !earlier.Last.After(later.sortTime()) {`,
 		}},
 	},
 	{
@@ -43,11 +43,11 @@ var bucketFaults = []Mutant{
 		Killer: "server/backup TestCloneThatRunsBesideItsOriginalIsNotTheLatest",
 		Edits: []Edit{{
 			"server/backup/lives.go",
-			`if !isSuccessor || earlier.Last.After(later.place().Add(handOverTime)) {`,
-			`if FAULT && !earlier.Last.After(later.place().Add(handOverTime)) {
+			`if !isSuccessor || earlier.Last.After(later.sortTime().Add(handOverTime)) {`,
+			`if FAULT && !earlier.Last.After(later.sortTime().Add(handOverTime)) {
 		return false, nil
 	}
-	if !isSuccessor || earlier.Last.After(later.place().Add(handOverTime)) {`,
+	if !isSuccessor || earlier.Last.After(later.sortTime().Add(handOverTime)) {`,
 		}},
 	},
 	{

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/canvass"
+	"flotilla/internal/admin/preflight"
 	"flotilla/internal/admin/ops"
 	"flotilla/raft/wire"
 )
@@ -32,7 +32,7 @@ func (c *Client) RemoveNode(ctx context.Context, id wire.NodeID) error {
 // way does not regain it. It is refused as unsafe if the node answers this client, and is only cut
 // off from other nodes.
 func (c *Client) ForceRemoveNode(ctx context.Context, id wire.NodeID) error {
-	if err := c.guard(ctx, ops.ForceRemoveNode, "", canvass.Removal(id)); err != nil {
+	if err := c.guard(ctx, ops.ForceRemoveNode, "", preflight.Removal(id)); err != nil {
 		return err
 	}
 	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpForceRemoveNode, Node: id})
@@ -108,7 +108,7 @@ func (c *Client) DeleteGroup(ctx context.Context, id wire.GroupID) error {
 // Replicas that run but are cut off may go on acknowledging writes, and these are lost.
 // It is refused too if such a replica answers this client.
 func (c *Client) ForceDeleteGroup(ctx context.Context, id wire.GroupID) error {
-	if err := c.guard(ctx, ops.ForceDeleteGroup, "", canvass.GroupDeletion(id)); err != nil {
+	if err := c.guard(ctx, ops.ForceDeleteGroup, "", preflight.GroupDeletion(id)); err != nil {
 		return err
 	}
 	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpForceDeleteGroup, Group: id})

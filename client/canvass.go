@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/canvass"
+	"flotilla/internal/admin/preflight"
 	"flotilla/internal/admin/ops"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
@@ -22,7 +22,7 @@ import (
 // dead nodes cost about a second. Nodes of another cluster are left out.
 //
 // It is exported for the commands that give something up. Other programs should call Survey.
-func (c *Client) Canvass(ctx context.Context) canvass.Answers {
+func (c *Client) Canvass(ctx context.Context) preflight.Answers {
 	run := &canvassRun{client: c, timeout: attemptTimeout, asked: map[string]bool{}}
 	// A node that hangs must leave the caller time to act. But a short deadline never shortens the
 	// patience, or a far node would pass for dead.
@@ -46,7 +46,7 @@ type canvassRun struct {
 
 	mu      sync.Mutex // guards asked and answers
 	asked   map[string]bool
-	answers canvass.Answers
+	answers preflight.Answers
 }
 
 // ask asks at addr in the background, unless that was done before. It then goes on with the
@@ -70,7 +70,7 @@ func (run *canvassRun) ask(ctx context.Context, addr string) {
 		run.answers = append(run.answers, answer)
 		run.mu.Unlock()
 		if answer.Report != nil {
-			for _, next := range canvass.AddressesIn(answer.Report) {
+			for _, next := range preflight.AddressesIn(answer.Report) {
 				run.ask(ctx, next)
 			}
 		}
@@ -79,7 +79,7 @@ func (run *canvassRun) ask(ctx context.Context, addr string) {
 
 // answerAt returns what the node at addr says, or the zero value if there is none. It makes a new
 // connection, because an old one proves nothing about the present.
-func (run *canvassRun) answerAt(ctx context.Context, addr string) canvass.Answer {
+func (run *canvassRun) answerAt(ctx context.Context, addr string) preflight.Answer {
 	ctx, cancel := context.WithTimeout(ctx, run.timeout)
 	defer cancel()
 	silence := time.AfterFunc(canvassPatience, cancel)
@@ -104,25 +104,25 @@ func (run *canvassRun) answerAt(ctx context.Context, addr string) canvass.Answer
 		return bc, err
 	})
 	if err != nil {
-		return canvass.Answer{Node: wire.NodeID(certified.Load()), Address: addr}
+		return preflight.Answer{Node: wire.NodeID(certified.Load()), Address: addr}
 	}
 	defer bc.close()
 
 	// Ignore an error: a node that gives no report has still shown that it runs.
 	reply, _ := bc.roundTrip(ctx, protocol.KindReport)
-	return canvass.Answer{Node: bc.node, Address: addr, ClusterID: bc.cluster, Report: reply.Status}
+	return preflight.Answer{Node: bc.node, Address: addr, ClusterID: bc.cluster, Report: reply.Status}
 }
 
 // result returns the answers sorted by node. Of a node that has answered at several addresses, it
 // keeps one answer, and prefers one with a report.
-func (run *canvassRun) result() canvass.Answers {
-	lacksReport := func(a canvass.Answer) int {
+func (run *canvassRun) result() preflight.Answers {
+	lacksReport := func(a preflight.Answer) int {
 		if a.Report == nil {
 			return 1
 		}
 		return 0
 	}
-	slices.SortFunc(run.answers, func(a, b canvass.Answer) int {
+	slices.SortFunc(run.answers, func(a, b preflight.Answer) int {
 		return cmp.Or(
 			cmp.Compare(a.Node, b.Node),
 			cmp.Compare(a.ClusterID, b.ClusterID),
@@ -130,7 +130,7 @@ func (run *canvassRun) result() canvass.Answers {
 			cmp.Compare(a.Address, b.Address),
 		)
 	})
-	return slices.CompactFunc(run.answers, func(a, b canvass.Answer) bool {
+	return slices.CompactFunc(run.answers, func(a, b preflight.Answer) bool {
 		return a.Node == b.Node && a.ClusterID == b.ClusterID
 	})
 }
@@ -147,7 +147,7 @@ func (c *Client) checkNotShunned(p *peer, bc *bareConn) error {
 
 // guard makes a canvass before the operation op, and returns an *Error if rule refuses it. name is
 // the keyspace that op is about, or "".
-func (c *Client) guard(ctx context.Context, op *ops.Op, name string, rule canvass.Rule) error {
+func (c *Client) guard(ctx context.Context, op *ops.Op, name string, rule preflight.Rule) error {
 	if c.conditions.canvassed {
 		return nil
 	}
@@ -155,7 +155,7 @@ func (c *Client) guard(ctx context.Context, op *ops.Op, name string, rule canvas
 	if name != "" {
 		names = []string{name}
 	}
-	if err := canvass.Check(ctx, c, rule, names...); err != nil {
+	if err := preflight.Check(ctx, c, rule, names...); err != nil {
 		return aboutKeyspace(name, noEffectError(op.Action, nil, err))
 	}
 	return nil

@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/canvass"
+	"flotilla/internal/admin/preflight"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/kvwire"
 	"flotilla/raft/wire"
@@ -90,7 +90,7 @@ func (c *Client) DeleteKeyspaceWith(ctx context.Context, name string, how Deleti
 		op = protocol.KeyspaceDeleteRevoke
 	}
 	if how.Force {
-		if err := c.guard(ctx, ops.Keyspace(uint8(op)), name, canvass.KeyspaceDeletion(name)); err != nil {
+		if err := c.guard(ctx, ops.Keyspace(uint8(op)), name, preflight.KeyspaceDeletion(name)); err != nil {
 			return "", err
 		}
 	}

@@ -18,7 +18,7 @@ import (
 	"flotilla"
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/canvass"
+	"flotilla/internal/admin/preflight"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/status/selection"
 	"flotilla/internal/testutil/testenv"
@@ -142,7 +142,7 @@ func TestRequestsForOneKeyspaceDoNotGrowWithTheFleet(t *testing.T) {
 				return err
 			},
 			"canvass": func(context.Context) error {
-				return canvass.Check(ctx, native, canvass.Replacement("default"), "default")
+				return preflight.Check(ctx, native, preflight.Replacement("default"), "default")
 			},
 		}
 		// The cheapest of some tries counts, because the nodes also talk of other things.

@@ -20,7 +20,7 @@ var contextKeys = map[string]string{
 
 	// Without these, the same work takes more or less time or memory.
 	"internal/admin/ops leaderWaitKey":        "gives up sooner on a group without a leader",
-	"internal/admin/status/selection setKey":  "narrows a status for one call; canvass.Check sets its own",
+	"internal/admin/status/selection setKey":  "narrows a status for one call; preflight.Check sets its own",
 	"internal/sys/dnscache entriesKey":        "fills a cache of addresses",
 	"internal/util/budget reservationContext": "charges an answer to the memory budget",
 	"server/backup/internal/storage startKey": "is a hint for a listing, whose caller skips keys itself",

@@ -280,11 +280,11 @@ func (p *plan) updateAccess(ctx context.Context, g *catalog.Group, revokedThen c
 		}
 		return
 	}
-	owner, _ := p.newest.FindGroup(holder)
+	present, _ := p.newest.FindGroup(holder)
 	if !isRecorded {
-		g.Access = certauth.Restricted(g.Access, owner.Access)
+		g.Access = certauth.Restricted(g.Access, present.Access)
 	}
-	if passesTenantIDsOn(p.newest.View) && owner.TenantID(p.Cluster()) != last.Tenant {
+	if passesTenantIDsOn(p.newest.View) && present.TenantID(p.Cluster()) != last.Tenant {
 		p.revokeNextTenant(g, revokedThen)
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/canvass"
+	"flotilla/internal/admin/preflight"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -19,7 +19,7 @@ import (
 // lost. r is the plan, and id is the old cluster's.
 //
 // If the cluster answers, a restore that takes the address of one of its nodes is refused with a
-// *canvass.Refusal, unless the loss is accepted. Any other restore may be a drill beside the real
+// *preflight.Refusal, unless the loss is accepted. Any other restore may be a drill beside the real
 // cluster, so it only gets a note, as a dry run does.
 func (q *Request) checkOldCluster(ctx context.Context, r *Result, id wire.ClusterID) (notes []string, _ error) {
 	old, err := q.clientOf(r)
@@ -28,7 +28,7 @@ func (q *Request) checkOldCluster(ctx context.Context, r *Result, id wire.Cluste
 	}
 	defer old.Close() // an error in closing does not affect the answers
 
-	refusal := canvass.Check(ctx, old, canvass.Succession(id.String()))
+	refusal := preflight.Check(ctx, old, preflight.Succession(id.String()))
 	takesAddress := slices.ContainsFunc(r.Nodes, func(n catalog.Node) bool {
 		return n.Addr == q.Node.Nodes[q.Node.NodeID]
 	})

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"flotilla"
-	"flotilla/internal/admin/canvass"
+	"flotilla/internal/admin/preflight"
 	"flotilla/internal/host/restore"
 	"flotilla/internal/operator/clusterrestore"
 	"flotilla/quictransport/pki"
@@ -36,7 +36,7 @@ func TestARestoreDoesNotTakeThePlaceOfAClusterThatAnswers(t *testing.T) {
 		}
 
 		_, err := restoreAt(oldAddress, false)
-		if _, refused := errors.AsType[*canvass.Refusal](err); !refused {
+		if _, refused := errors.AsType[*preflight.Refusal](err); !refused {
 			t.Errorf("at the old address: %v", err)
 		}
 		if warns, err := restoreAt(oldAddress, true); err != nil || !warns {

@@ -115,7 +115,7 @@ func (r *Result) HasLoss() bool {
 // Run writes the data directory of the first node of a new cluster. It writes either a complete
 // directory or none, and can be run again after a crash. Each run gives the cluster a new id.
 //
-// It returns one of the Err variables above, a *canvass.Refusal if the old cluster still runs, a
+// It returns one of the Err variables above, a *preflight.Refusal if the old cluster still runs, a
 // *catalog.ConfigError for a mistake in q, or an error of the packages backup, salvage and
 // restore.
 func Run(ctx context.Context, q Request) (Result, error) {

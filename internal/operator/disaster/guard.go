@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"flotilla/internal/admin/canvass"
+	"flotilla/internal/admin/preflight"
 	"flotilla/internal/admin/ops"
 	"flotilla/raft/wire"
 )
@@ -16,7 +16,7 @@ import (
 // planGuarded makes the plan, and refuses it if a node answers that it would give up.
 func (r *run) planGuarded(ctx context.Context) error {
 	answers := r.cluster.Canvass(ctx)
-	named := canvass.Recovery{Gone: r.lostRequest.Nodes}
+	named := preflight.Recovery{Gone: r.lostRequest.Nodes}
 	// If only named nodes answer, no survivor is there to make a plan.
 	if len(answers.Among(named.Gone)) == len(answers) {
 		if err := named.Check(answers); err != nil {
@@ -53,15 +53,15 @@ func (r *run) planGuarded(ctx context.Context) error {
 // checkStillGone asks once more before the first change. The plan and the operator's answer may
 // have taken long enough for a node to come back.
 func (r *run) checkStillGone(ctx context.Context) error {
-	if err := canvass.Check(ctx, r.cluster, r.givenUp().Check); err != nil {
+	if err := preflight.Check(ctx, r.cluster, r.givenUp().Check); err != nil {
 		return err
 	}
 	return r.checkHeartbeat(ctx)
 }
 
 // givenUp describes whom the plan gives up.
-func (r *run) givenUp() canvass.Recovery {
-	return canvass.Recovery{
+func (r *run) givenUp() preflight.Recovery {
+	return preflight.Recovery{
 		Gone:      r.lostRequest.Nodes,
 		LostDisks: r.lostRequest.Disks,
 		Survivors: r.Survivors,
@@ -81,6 +81,6 @@ func pendingGroups(plans []ops.GroupRecovery) (ids []wire.GroupID) {
 }
 
 // removedAmong returns the nodes that have answered although they are removed.
-func removedAmong(answers canvass.Answers) []wire.NodeID {
-	return answers.Filter(func(a canvass.Answer) bool { return answers.IsRemoved(a.Node) }).Nodes()
+func removedAmong(answers preflight.Answers) []wire.NodeID {
+	return answers.Filter(func(a preflight.Answer) bool { return answers.IsRemoved(a.Node) }).Nodes()
 }

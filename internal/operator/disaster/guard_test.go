@@ -14,7 +14,7 @@ import (
 
 	"flotilla"
 	"flotilla/client"
-	"flotilla/internal/admin/canvass"
+	"flotilla/internal/admin/preflight"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/operator/disaster"
 	"flotilla/internal/testutil/testenv"
@@ -38,7 +38,7 @@ func (s *site) clientAt(nodes ...flotilla.NodeID) *client.Client {
 // expectRefusal fails the test unless err refuses because exactly these nodes have answered.
 func (s *site) expectRefusal(err error, answered ...flotilla.NodeID) {
 	s.t.Helper()
-	refusal, refused := errors.AsType[*canvass.Refusal](err)
+	refusal, refused := errors.AsType[*preflight.Refusal](err)
 	if !refused || !slices.Equal(refusal.Answered.Nodes(), answered) {
 		s.t.Fatalf("nodes %v answer, and the result is: %v", answered, err)
 	}

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"flotilla/client"
-	"flotilla/internal/admin/canvass"
+	"flotilla/internal/admin/preflight"
 	"flotilla/internal/admin/ops"
 	"flotilla/raft/wire"
 )
@@ -24,7 +24,7 @@ import (
 // concurrent use.
 type Cluster interface {
 	ops.Sender
-	canvass.Asker
+	preflight.Asker
 	Status(context.Context) (client.Status, error)
 	Survey(context.Context) (client.Status, error)
 	UndrainNode(context.Context, wire.NodeID) error

@@ -27,7 +27,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/canvass"
+	"flotilla/internal/admin/preflight"
 	"flotilla/internal/admin/carry"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/status/selection"
@@ -39,7 +39,7 @@ import (
 // Cluster is the part of *client.Client that a restore uses.
 type Cluster interface {
 	ops.Sender
-	canvass.Asker
+	preflight.Asker
 	Survey(context.Context) (client.Status, error)
 	KeyspaceSettings(ctx context.Context, name string) (map[string]string, error)
 	Keyspaces(context.Context) ([]protocol.KeyspaceStatus, error)
@@ -196,7 +196,7 @@ func (a *applier) prepare(ctx context.Context, q *Request) error {
 // that again before it sends the data. A recovery has checked it for all its keyspaces.
 func (a *applier) confirmReplacement(ctx context.Context, q *Request) error {
 	if !q.Options.Recover {
-		if err := canvass.Check(ctx, a.cluster, canvass.Replacement(a.name), a.name); err != nil {
+		if err := preflight.Check(ctx, a.cluster, preflight.Replacement(a.name), a.name); err != nil {
 			return err
 		}
 		if err := a.checkLiveTenant(ctx, q); err != nil {

@@ -13,7 +13,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/canvass"
+	"flotilla/internal/admin/preflight"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
@@ -91,7 +91,7 @@ func (f *fake) Command(_ context.Context, name string, request []byte) ([]byte, 
 	return ops.PlanTrust.EncodeReply(ops.TrustPlan{Bound: f.bound})
 }
 
-func (f *fake) Canvass(context.Context) canvass.Answers { return nil }
+func (f *fake) Canvass(context.Context) preflight.Answers { return nil }
 
 func (f *fake) Survey(context.Context) (client.Status, error) {
 	return client.Status{

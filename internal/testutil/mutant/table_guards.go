@@ -2,7 +2,7 @@ package mutant
 
 const (
 	disasterTests = "internal/operator/disaster "
-	canvassRules  = "internal/admin/canvass/rules.go"
+	canvassRules  = "internal/admin/preflight/rules.go"
 )
 
 // guardFaults are the faults of the commands that give up a node, a quorum or a cluster.
@@ -48,8 +48,8 @@ var guardFaults = []Mutant{
 		Killer: disasterTests + "TestForceGivesUpNothingThatANodeOnlyTakesForDead",
 		Edits: []Edit{{
 			"client/admin.go",
-			"canvass.Removal(id)); err != nil {",
-			"canvass.Removal(id)); err != nil && !FAULT {",
+			"preflight.Removal(id)); err != nil {",
+			"preflight.Removal(id)); err != nil && !FAULT {",
 		}},
 	},
 	{
@@ -57,8 +57,8 @@ var guardFaults = []Mutant{
 		Killer: disasterTests + "TestForceGivesUpNoQuorumThatIsOnlyCutOff",
 		Edits: []Edit{{
 			"client/keyspace.go",
-			"canvass.KeyspaceDeletion(name)); err != nil {",
-			"canvass.KeyspaceDeletion(name)); err != nil && !FAULT {",
+			"preflight.KeyspaceDeletion(name)); err != nil {",
+			"preflight.KeyspaceDeletion(name)); err != nil && !FAULT {",
 		}},
 	},
 	{
@@ -81,7 +81,7 @@ var guardFaults = []Mutant{
 	},
 	{
 		Name: "purge-of-live-keyspace", Breaks: "purges by force the backup of a keyspace that a cluster still has",
-		Killer: "internal/admin/canvass TestRules",
+		Killer: "internal/admin/preflight TestRules",
 		Edits: []Edit{{
 			canvassRules,
 			"return a.group(id) != nil })",

@@ -73,7 +73,7 @@ func TestAPromotionRefusesASourceThatAnswersTheCommand(t *testing.T) {
 func TestANameThatLeadsToTheStandbyStopsNoPromotion(t *testing.T) {
 	standbyOfProd(t, func(t *testing.T, a, b *site, canvass *failover.Canvass) {
 		a.stop()
-		canvass.Dial = func(ctx context.Context, _ string) (net.Conn, error) {
+		preflight.Dial = func(ctx context.Context, _ string) (net.Conn, error) {
 			return b.DialTCP(ctx, strings.TrimPrefix(b.URL(1), "https://"))
 		}
 		if r := b.promoteProd(canvass, false); !r.Switched {

@@ -18,7 +18,7 @@ import (
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/serve"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/admin/canvass"
+	"flotilla/internal/admin/preflight"
 	"flotilla/internal/host/restore"
 	"flotilla/internal/operator/clusterrestore"
 	"flotilla/internal/sys/fileutil"
@@ -188,7 +188,7 @@ func classifyClusterRestoreError(err error) error {
 	case errors.Is(err, clusterrestore.ErrBackup):
 		return exit.Named(exit.Refused, "backup_unreadable", err,
 			"add its location on this machine to --from, or give --identity or --credentials; to continue without it, repeat with --without-backup")
-	case exit.HasCause[*canvass.Refusal](err):
+	case exit.HasCause[*preflight.Refusal](err):
 		return exit.Named(exit.Refused, "unsafe", err,
 			"nothing was restored; for a drill, give the node another address; to give up the old cluster's later writes, add --accept-loss")
 	case errors.Is(err, clusterrestore.ErrLives):

@@ -10,7 +10,7 @@ import (
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/exit"
-	"flotilla/internal/admin/canvass"
+	"flotilla/internal/admin/preflight"
 	"flotilla/internal/admin/ops"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
@@ -31,8 +31,8 @@ func checkClusterIsLost(ctx context.Context, s *cmdline.Settings, reader *backup
 	}
 	defer c.Close() // an error in closing does not affect the answers
 
-	err = canvass.Check(ctx, c, canvass.Purge(reader.Cluster().String(), groups))
-	refusal, refused := errors.AsType[*canvass.Refusal](err)
+	err = preflight.Check(ctx, c, preflight.Purge(reader.Cluster().String(), groups))
+	refusal, refused := errors.AsType[*preflight.Refusal](err)
 	if refused && hasLeftLife(ctx, *cfg, refusal.Answered, reader) {
 		return nil
 	}
@@ -70,8 +70,8 @@ func checkNoOtherWriter(c connect.Connection, reader *backup.Reader) error {
 // hasLeftLife reports whether the cluster of the nodes holders no longer writes to the life that
 // reader reads, because it has begun another or has stopped its backup. Only a holder with a leader
 // of group 0 is asked. Any other may be out of date, and the endpoints may be another cluster's.
-func hasLeftLife(ctx context.Context, cfg client.Config, holders canvass.Answers, reader *backup.Reader) bool {
-	led := holders.Filter(func(a canvass.Answer) bool { return a.Report != nil && a.Report.Led() })
+func hasLeftLife(ctx context.Context, cfg client.Config, holders preflight.Answers, reader *backup.Reader) bool {
+	led := holders.Filter(func(a preflight.Answer) bool { return a.Report != nil && a.Report.Led() })
 	if len(led) == 0 {
 		return false
 	}

@@ -16,7 +16,7 @@ import (
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/admin/canvass"
+	"flotilla/internal/admin/preflight"
 	"flotilla/internal/admin/status/selection"
 	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
@@ -182,9 +182,9 @@ func groupDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	group := readGroupID(s, 0)
 	yes := s.On("yes")
 	remove := (*client.Client).DeleteGroup
-	var rule canvass.Rule
+	var rule preflight.Rule
 	if s.On("unsafe-force") {
-		rule = canvass.GroupDeletion(group)
+		rule = preflight.GroupDeletion(group)
 		remove = (*client.Client).ForceDeleteGroup
 	}
 

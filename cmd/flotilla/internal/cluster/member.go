@@ -11,7 +11,7 @@ import (
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/admin/canvass"
+	"flotilla/internal/admin/preflight"
 	"flotilla/internal/util/phrase"
 	"flotilla/internal/util/textutil"
 	"flotilla/raft/wire"
@@ -186,9 +186,9 @@ func memberRemove(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		loss.Rights = c.RenewalWarnings(ctx)
 		remove := (*client.Client).RemoveNode
 		message := fmt.Sprintf("node %d is being removed; 'member list' shows the progress", id)
-		var rule canvass.Rule
+		var rule preflight.Rule
 		if force {
-			rule = canvass.Removal(id)
+			rule = preflight.Removal(id)
 			if err := c.Guard(rule); err != nil {
 				return err
 			}

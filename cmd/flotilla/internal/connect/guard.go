@@ -6,7 +6,7 @@ import (
 	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/admin/canvass"
+	"flotilla/internal/admin/preflight"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -16,12 +16,12 @@ import (
 // Client.Canvassed.
 //
 // A nil rule asks nobody. The time does not count towards --timeout. keyspaces is as for
-// canvass.Check.
-func (c Connection) Guard(rule canvass.Rule, keyspaces ...string) error {
+// preflight.Check.
+func (c Connection) Guard(rule preflight.Rule, keyspaces ...string) error {
 	if rule == nil {
 		return nil
 	}
-	return canvass.Check(c.BaseCtx, c.Client, rule, keyspaces...)
+	return preflight.Check(c.BaseCtx, c.Client, rule, keyspaces...)
 }
 
 // ConfirmGuarded is ConfirmAndRun for a change that Guard has allowed under rule. It asks again
@@ -30,7 +30,7 @@ func (c Connection) Guard(rule canvass.Rule, keyspaces ...string) error {
 func (c Connection) ConfirmGuarded(
 	sh *shell.Shell,
 	l shell.Loss,
-	rule canvass.Rule,
+	rule preflight.Rule,
 	do func(context.Context, *client.Client) error,
 ) error {
 	return sh.ConfirmAndRun(c.BaseCtx, l, func() error {

@@ -19,7 +19,7 @@ import (
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/admin/canvass"
+	"flotilla/internal/admin/preflight"
 	"flotilla/internal/admin/ops"
 	"flotilla/raft/wire"
 
@@ -326,7 +326,7 @@ func keyspaceDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			if !force {
 				return nil // The deletion needs the keyspace's quorum.
 			}
-			return c.Guard(canvass.KeyspaceDeletion(names...), names...)
+			return c.Guard(preflight.KeyspaceDeletion(names...), names...)
 		}
 		if err := guard(); err != nil {
 			return err

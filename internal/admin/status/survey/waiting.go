@@ -5,7 +5,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/canvass"
+	"flotilla/internal/admin/preflight"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/status/findings"
 	"flotilla/internal/admin/status/findings/emit"
@@ -136,7 +136,7 @@ var ofNoContact = slices.Concat(ofMissingFounders, []string{
 // adviseOutsider corrects the advice of an answering node that takes no part in the cluster. To it
 // the nodes with the only good data look down, and the usual advice would be to give them up.
 func (m *merger) adviseOutsider() {
-	if !canvass.TakesNoPart(m.answering) {
+	if !preflight.TakesNoPart(m.answering) {
 		return
 	}
 	for i := range m.view.Findings {

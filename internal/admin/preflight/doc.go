@@ -1,4 +1,4 @@
-// Package canvass guards the commands that give something up: a node, the quorum of a group, or a
+// Package preflight guards the commands that give something up: a node, the quorum of a group, or a
 // whole cluster (internal/operator/DESIGN.md#preflight-checks).
 //
 // A node knows only whom it reaches itself, and a node that is cut off takes all others for dead.
@@ -14,4 +14,4 @@
 //	rules.go    the rule for each thing that can be given up
 //	refusal.go  the error, which says what has answered
 //	check.go    makes a canvass, and applies a rule
-package canvass
+package preflight

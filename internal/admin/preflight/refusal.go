@@ -1,4 +1,4 @@
-package canvass
+package preflight
 
 import (
 	"fmt"

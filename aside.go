@@ -65,7 +65,7 @@ func (h *Host) ListAside(ctx context.Context) ([]Aside, error) {
 			Problem: item.Problem,
 		}
 		for _, g := range item.Groups {
-			a.Groups = append(a.Groups, AsideGroup{ID: g.ID, Keyspace: g.Keyspace, Standing: string(g.Standing)})
+			a.Groups = append(a.Groups, AsideGroup{ID: g.ID, Keyspace: g.Keyspace, Standing: string(g.Status)})
 		}
 		list = append(list, a)
 	}

@@ -36,11 +36,11 @@ type Backup struct {
 	// Series is a number that is changed to make the backup start over, for example after a change
 	// of To. Every keyspace then uploads a new base, which is a full copy.
 	Series uint64 `json:"series,string"`
-	// Life is the name of the cluster's folder under To, in 32 hexadecimal digits. Such a folder
-	// holds one history of one cluster. Life is normally empty, and the folder is then named after
-	// the cluster's id. Life is set if the folder of that name already holds another history, such
-	// as that of a lost cluster with the same id.
-	Life string `max:"text" record:",optional" json:"life,omitzero"`
+	// Timeline is the name of the cluster's folder under To, in 32 hexadecimal digits. Such a
+	// folder holds one history of one cluster. Life is normally empty, and the folder is then named
+	// after the cluster's id. Life is set if the folder of that name already holds another history,
+	// such as that of a lost cluster with the same id.
+	Timeline string `max:"text" record:",optional" json:"life,omitzero"`
 	// Continues is the series that has gone to the same folder until this one began, perhaps under
 	// another name such as a symbolic link. Otherwise it is 0, as it is below upgrade level 9.
 	Continues uint64 `record:",optional" json:"continues,string,omitzero"`
@@ -55,7 +55,7 @@ func (b Backup) Equal(o Backup) bool {
 		b.Endpoint == o.Endpoint &&
 		b.Region == o.Region &&
 		b.Credentials == o.Credentials &&
-		b.Life == o.Life &&
+		b.Timeline == o.Timeline &&
 		equalLists(b.Recipients, o.Recipients) &&
 		b.KeepSeconds == o.KeepSeconds &&
 		b.EverySeconds == o.EverySeconds &&
@@ -74,14 +74,14 @@ func (s *View) Backup() Backup {
 // MaxFormerBackups is the number of former places of the backup that the catalog remembers.
 const MaxFormerBackups = 16
 
-// FormerBackup has the last settings with which the backup went to a place, before it was moved or
-// stopped. The fields are those of Backup.
+// FormerBackup has the last settings with which the backup went to a location, before it was moved
+// or stopped. The fields are those of Backup.
 type FormerBackup struct {
 	To          string `max:"text"`
 	Endpoint    string `max:"text"`
 	Region      string `max:"text"`
 	Credentials string `max:"text"`
-	Life        string `max:"text"`
+	Timeline    string `max:"text"`
 	Series      uint64
 	// KeepSeconds, EverySeconds and Keys are zero if the backup has left below upgrade level 9.
 	// Keys has a digest of each of the Recipients.
@@ -90,8 +90,8 @@ type FormerBackup struct {
 	Keys         string `max:"text" record:",optional"`
 }
 
-// FormerBackups returns an entry for each of the last times that the backup has left a place at
-// upgrade level 8 or higher, oldest first. The present place is among them if the backup has
+// FormerBackups returns an entry for each of the last times that the backup has left a location at
+// upgrade level 8 or higher, oldest first. The present location is among them if the backup has
 // returned to it. The list must not be changed.
 func (s *View) FormerBackups() []FormerBackup {
 	meta, _ := s.FindGroup(wire.MetadataGroup)
@@ -106,7 +106,7 @@ func withFormer(list []FormerBackup, left Backup, at Level) []FormerBackup {
 		Endpoint:    left.Endpoint,
 		Region:      left.Region,
 		Credentials: left.Credentials,
-		Life:        left.Life,
+		Timeline:    left.Timeline,
 		Series:      left.Series,
 	}
 	if at >= level.Version09 {
@@ -136,8 +136,8 @@ func (c SetBackup) apply(s *pendingView, _ wire.Term) Result {
 	}
 	hasOtherName := g.Backup.To != c.Backup.To || g.Backup.Endpoint != c.Backup.Endpoint
 	continues := c.Backup.Continues != 0 && c.Backup.Continues == g.Backup.Series
-	leavesPlace := hasOtherName && !continues
-	if leavesPlace && g.Backup.To != "" && s.Level() >= level.Version08 {
+	leavesLocation := hasOtherName && !continues
+	if leavesLocation && g.Backup.To != "" && s.Level() >= level.Version08 {
 		g.FormerBackups = withFormer(g.FormerBackups, g.Backup, s.Level())
 	}
 	g.Backup = c.Backup

@@ -8,13 +8,13 @@ import (
 	"flotilla/internal/format/level"
 )
 
-func TestTheLastPlacesOfTheBackupAreRememberedFromLevel8(t *testing.T) {
+func TestTheLastLocationsOfTheBackupAreRememberedFromLevel8(t *testing.T) {
 	for at, want := range map[Level]int{level.Version07: 0, level.Version08: MaxFormerBackups} {
 		c, path := bootstrapped(t)
 		apply(t, c, 1, RaiseLevel{To: at, Founders: nodes(1, 2, 3)})
 		for i := range uint64(MaxFormerBackups + 3) {
-			place := fmt.Sprint("/place-", i)
-			apply(t, c, 1, SetBackup{Backup{To: place, Series: 2 * i}}, SetBackup{Backup{To: place, Series: 2*i + 1}})
+			location := fmt.Sprint("/place-", i)
+			apply(t, c, 1, SetBackup{Backup{To: location, Series: 2 * i}}, SetBackup{Backup{To: location, Series: 2*i + 1}})
 		}
 		apply(t, c, 1, SetBackup{}, SetBackup{Backup{To: "/last"}})
 
@@ -31,7 +31,7 @@ func TestTheLastPlacesOfTheBackupAreRememberedFromLevel8(t *testing.T) {
 	}
 }
 
-func TestAFormerPlaceKeepsItsSettingsFromLevel9(t *testing.T) {
+func TestAFormerLocationKeepsItsSettingsFromLevel9(t *testing.T) {
 	keys := []string{"age1a", "age1b"}
 	for at, want := range map[Level]FormerBackup{
 		level.Version08: {To: "/a", Series: 1},
@@ -48,7 +48,7 @@ func TestAFormerPlaceKeepsItsSettingsFromLevel9(t *testing.T) {
 	}
 }
 
-func TestAnotherNameForThePlaceIsNoMove(t *testing.T) {
+func TestAnotherNameForTheLocationIsNoMove(t *testing.T) {
 	c, path := bootstrapped(t)
 	apply(t, c, 1, RaiseLevel{To: level.Version09, Founders: nodes(1, 2, 3)})
 	apply(t, c, 1, SetBackup{Backup{To: "/a", Series: 1}}, SetBackup{Backup{To: "/link", Series: 3, Continues: 1}})

@@ -113,11 +113,11 @@ func (c ReplicaEnded) apply(s *pendingView, _ wire.Term) Result {
 }
 
 func (c CreateGroup) apply(s *pendingView, _ wire.Term) Result {
-	if holder, taken := s.NameHolder(c.Name); taken {
-		return Result{RefusedName, uint64(holder)}
+	if owner, taken := s.NameOwner(c.Name); taken {
+		return Result{RefusedName, uint64(owner)}
 	}
-	if holder, taken := s.NamedGroup(c.PlainName); taken {
-		return Result{RefusedName, uint64(holder)}
+	if owner, taken := s.NamedGroup(c.PlainName); taken {
+		return Result{RefusedName, uint64(owner)}
 	}
 	if s.refusesName(c.Name, c.Provenance) {
 		return Result{RefusedReserved, 0}
@@ -141,9 +141,9 @@ func (c CreateGroup) apply(s *pendingView, _ wire.Term) Result {
 	}
 	if c.PlainName != "" {
 		g.PlainName, g.NamedAt = c.PlainName, c.At
-		g.Wishes.Replication = c.Replication
+		g.Settings.Replication = c.Replication
 	}
-	if s.validPlainName(&g) != nil || g.Wishes.Replication != c.Replication {
+	if s.validPlainName(&g) != nil || g.Settings.Replication != c.Replication {
 		return Result{RefusedInvalid, uint64(id)}
 	}
 

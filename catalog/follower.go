@@ -17,8 +17,8 @@ import (
 //   - Tenants is sorted. It is empty exactly if HasAny is set.
 //   - No two records have the same Life, except for 0. Those differ in their Address.
 type Follower struct {
-	// Life is that cluster's View.Life, or 0 if it has not told it.
-	Life uint64
+	// HistoryHash is that cluster's View.HistoryHash, or 0 if it has not told it.
+	HistoryHash uint64
 	// Address is the host from which it has first come. It is empty in the record that stands for
 	// all followers beyond MaxFollowers.
 	Address string `max:"name"`
@@ -35,7 +35,7 @@ func (f Follower) MayHave(lineage uint64) bool {
 }
 
 func (f Follower) equal(o Follower) bool {
-	return f.Life == o.Life && f.Address == o.Address && f.HasAny == o.HasAny && equalLists(f.Tenants, o.Tenants)
+	return f.HistoryHash == o.HistoryHash && f.Address == o.Address && f.HasAny == o.HasAny && equalLists(f.Tenants, o.Tenants)
 }
 
 // Followers returns the clusters that may have copies of this one's keyspaces. The slice is part of
@@ -49,9 +49,9 @@ func (s *View) Followers() []Follower {
 // Address are those of a Follower. It is never refused for lack of room. It is exported for
 // flotilla's own packages.
 type AddFollower struct {
-	Life    uint64
-	Address string `max:"name"`
-	Lineage uint64
+	HistoryHash uint64
+	Address     string `max:"name"`
+	Lineage     uint64
 }
 
 // Append implements Change.
@@ -66,14 +66,14 @@ func (c AddFollower) IsRecorded(v *View) bool {
 
 // placeIn returns the index of the record that c belongs to, or else -1 and a new record.
 func (c AddFollower) placeIn(followers []Follower) (int, Follower) {
-	find := func(life uint64, address string) int {
+	find := func(historyHash uint64, address string) int {
 		return slices.IndexFunc(followers, func(f Follower) bool {
-			return f.Life == life && (life != 0 || f.Address == address)
+			return f.HistoryHash == historyHash && (historyHash != 0 || f.Address == address)
 		})
 	}
 	// The last record is reserved for the followers that find no room.
-	if i := find(c.Life, c.Address); i >= 0 || len(followers) < MaxFollowers-1 {
-		return i, Follower{Life: c.Life, Address: c.Address}
+	if i := find(c.HistoryHash, c.Address); i >= 0 || len(followers) < MaxFollowers-1 {
+		return i, Follower{HistoryHash: c.HistoryHash, Address: c.Address}
 	}
 	return find(0, ""), Follower{}
 }
@@ -109,8 +109,8 @@ func countFollowed(followers []Follower) (n int) {
 
 // Orphans returns the tenants that the follower with this life has copied, and that have no live
 // keyspace here any more. It is exported for flotilla's own packages.
-func (s *View) Orphans(life uint64) []uint64 {
-	i := s.indexOfFollower(life)
+func (s *View) Orphans(historyHash uint64) []uint64 {
+	i := s.indexOfFollower(historyHash)
 	if i < 0 {
 		return nil
 	}
@@ -124,16 +124,16 @@ func (s *View) Orphans(life uint64) []uint64 {
 }
 
 // indexOfFollower finds no record for the life 0, which several clusters may share.
-func (s *View) indexOfFollower(life uint64) int {
-	return slices.IndexFunc(s.Followers(), func(f Follower) bool { return life != 0 && f.Life == life })
+func (s *View) indexOfFollower(historyHash uint64) int {
+	return slices.IndexFunc(s.Followers(), func(f Follower) bool { return historyHash != 0 && f.HistoryHash == historyHash })
 }
 
 // ReleaseFollower is the command that records that the follower Life has no data of Tenants left.
 // It counts only for View.Orphans, because any other tenant may have been copied again since the
 // follower has looked. It is exported for flotilla's own packages.
 type ReleaseFollower struct {
-	Life    uint64
-	Tenants []uint64 `max:"followed"`
+	HistoryHash uint64
+	Tenants     []uint64 `max:"followed"`
 }
 
 // Append implements Change.
@@ -145,7 +145,7 @@ func (c ReleaseFollower) apply(s *pendingView, _ wire.Term) Result {
 	if s.Level() < level.Version11 {
 		return Result{RefusedInvalid, 0}
 	}
-	orphans, isReleased := s.Orphans(c.Life), map[uint64]bool{}
+	orphans, isReleased := s.Orphans(c.HistoryHash), map[uint64]bool{}
 	for _, lineage := range c.Tenants {
 		if _, found := slices.BinarySearch(orphans, lineage); found {
 			isReleased[lineage] = true
@@ -155,7 +155,7 @@ func (c ReleaseFollower) apply(s *pendingView, _ wire.Term) Result {
 		return Result{Unchanged, s.Topology.Version}
 	}
 
-	followers, i := slices.Clone(s.Followers()), s.indexOfFollower(c.Life)
+	followers, i := slices.Clone(s.Followers()), s.indexOfFollower(c.HistoryHash)
 	followers[i].Tenants = without(followers[i].Tenants, func(lineage uint64) bool { return isReleased[lineage] })
 	return s.putFollowers(without(followers, func(f Follower) bool { return len(f.Tenants) == 0 && !f.HasAny }))
 }

@@ -9,7 +9,7 @@ import (
 
 func TestAFollowerIsReleasedOnlyFromDeletedTenants(t *testing.T) {
 	c, _ := atLevel(t, level.Version10)
-	wantOutcomes(t, apply(t, c, 1, AddFollower{Life: 7, Lineage: 9}), RefusedInvalid)
+	wantOutcomes(t, apply(t, c, 1, AddFollower{HistoryHash: 7, Lineage: 9}), RefusedInvalid)
 
 	c, path := atLevel(t, level.Version11)
 	a := rowOf(c, "a")
@@ -39,13 +39,13 @@ func TestOnlyTheFollowerItselfEndsItsRecord(t *testing.T) {
 func TestAFullTableForgetsNoFollower(t *testing.T) {
 	c, _ := atLevel(t, level.Version11)
 	s := pendingView{View: new(*c.View())}
-	full := Follower{Life: 1, Address: "a"}
+	full := Follower{HistoryHash: 1, Address: "a"}
 	for i := range uint64(MaxFollowed - MaxFollowers) {
 		full.Tenants = append(full.Tenants, 1000+i)
 	}
 	s.putFollowers([]Follower{full})
 	for i := range uint64(3 * MaxFollowers) {
-		add := AddFollower{Life: 2 + i, Address: "b", Lineage: 1 + i}
+		add := AddFollower{HistoryHash: 2 + i, Address: "b", Lineage: 1 + i}
 		add.apply(&s, 1)
 		hasIt := func(f Follower) bool { return f.MayHave(add.Lineage) }
 		all := s.Followers()

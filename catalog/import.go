@@ -76,7 +76,7 @@ func (c BeginImport) apply(s *pendingView, _ wire.Term) Result {
 	n, found := s.Topology.Find(c.Node)
 	id := s.NextGroupID()
 	begun := Import{ID: id, Kind: c.Kind, Node: c.Node, Token: c.Token, Name: c.Name, Provenance: c.Provenance}
-	holder, taken := s.NameHolder(c.Name)
+	owner, taken := s.NameOwner(c.Name)
 	// Look for an import that an earlier copy of this command has begun.
 	earlier := slices.IndexFunc(s.Imports, func(i Import) bool {
 		return i.Node == c.Node && i.Token == c.Token
@@ -87,7 +87,7 @@ func (c BeginImport) apply(s *pendingView, _ wire.Term) Result {
 	case earlier >= 0:
 		return Result{Unchanged, uint64(s.Imports[earlier].ID)}
 	case taken:
-		return Result{RefusedName, uint64(holder)}
+		return Result{RefusedName, uint64(owner)}
 	case s.refusesName(c.Name, c.Provenance):
 		return Result{RefusedReserved, 0}
 	case n.State != NodeActive || validImport(&begun) != nil:

@@ -44,8 +44,8 @@ func (s *View) NameOf(id wire.GroupID) string {
 // changed.
 func (s *View) Keyspaces() []Keyspace { return slices.Clip(s.Names) }
 
-// NameHolder returns the group id of the keyspace or the import that has this name.
-func (s *View) NameHolder(name string) (wire.GroupID, bool) {
+// NameOwner returns the group id of the keyspace or the import that has this name.
+func (s *View) NameOwner(name string) (wire.GroupID, bool) {
 	for _, i := range s.Imports {
 		if name != "" && i.Name == name {
 			return i.ID, true

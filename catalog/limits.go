@@ -96,7 +96,7 @@ const (
 	maxURLs     = 16
 	maxPatterns = 64
 	// MaxLeaderZones bounds the zones that may be preferred for a group's leader
-	// (Wishes.LeaderZones).
+	// (GroupSettings.LeaderZones).
 	MaxLeaderZones = 4
 	// MaxRecipients bounds the public keys to which the backup is encrypted (Backup.Recipients),
 	// and maxRecipient the length of each. A post-quantum key has 2,000 characters.

@@ -55,7 +55,7 @@ func (s *pendingView) replaceNamed(old Group, id wire.GroupID) Result {
 	if old.PlainName == "" || !isVacant || next.Kind != old.Kind || slices.Contains(s.Routing.Shards[:], id) {
 		return Result{RefusedInvalid, uint64(id)}
 	}
-	next.PlainName, next.NamedAt, next.Wishes = old.PlainName, old.NamedAt, old.Wishes
+	next.PlainName, next.NamedAt, next.Settings = old.PlainName, old.NamedAt, old.Settings
 	s.putGroup(Group{ID: old.ID, Deleted: true})
 	s.putGroup(next)
 	return Result{Done, s.Topology.Version}
@@ -76,7 +76,7 @@ func (s *View) validPlainName(g *Group) error {
 
 // validPlainNames checks all named groups, and that no two have the same name.
 func validPlainNames(s *View) error {
-	holders := map[string]wire.GroupID{}
+	owners := map[string]wire.GroupID{}
 	for g := range s.Live() {
 		if err := s.validPlainName(g); err != nil {
 			return err
@@ -84,10 +84,10 @@ func validPlainNames(s *View) error {
 		if g.PlainName == "" {
 			continue
 		}
-		if other, taken := holders[g.PlainName]; taken {
+		if other, taken := owners[g.PlainName]; taken {
 			return fmt.Errorf("groups %d and %d have the same name", other, g.ID)
 		}
-		holders[g.PlainName] = g.ID
+		owners[g.PlainName] = g.ID
 	}
 	return nil
 }

@@ -51,7 +51,7 @@ func TestNamedGroups(t *testing.T) {
 		named("a\nb"),
 		ofKeyspaceKind,
 		CreateGroup{Voters: nodes(1), Replication: 1},
-		SetWishes{ID: id, Was: Wishes{Replication: 1}, Wishes: Wishes{ReadReplicas: 1}},
+		SetGroupSettings{ID: id, Was: GroupSettings{Replication: 1}, Settings: GroupSettings{ReadReplicas: 1}},
 		AssignShards{Claims: []Claim{{0, 9, id}}},
 	} {
 		if r := apply(t, c, 1, invalid)[0]; r.Outcome != RefusedInvalid {
@@ -60,7 +60,7 @@ func TestNamedGroups(t *testing.T) {
 	}
 
 	before := c.View()
-	resize := SetWishes{ID: id + 2, Wishes: Wishes{Replication: 2}}
+	resize := SetGroupSettings{ID: id + 2, Settings: GroupSettings{Replication: 2}}
 	wantOutcomes(t, apply(t, c, 1, DeleteGroup{ID: id}, named("n"), resize), Done, Done, Done)
 	old, _ := before.NamedGroup("n")
 	now, _ := c.View().NamedGroup("n")

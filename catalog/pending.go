@@ -120,7 +120,7 @@ func (g *Group) equal(o *Group) bool {
 		equalLists(g.Lost, o.Lost) &&
 		equalLists(g.Left, o.Left) &&
 		g.Access.Equal(o.Access) &&
-		g.Wishes.Equal(o.Wishes) &&
+		g.Settings.Equal(o.Settings) &&
 		g.Until == o.Until &&
 		g.Backup.Equal(o.Backup) &&
 		g.FormerName == o.FormerName &&

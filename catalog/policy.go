@@ -14,19 +14,19 @@ import (
 type Policy struct {
 	// Tenant, unless it is 0, is the keyspace's tenant id.
 	Tenant uint64
-	// Access and Wishes count only for a name that is free. Otherwise those of the keyspace that
-	// has the name are newer, and pass to its successor.
-	Access Access
-	Wishes Wishes
+	// Access and GroupSettings count only for a name that is free. Otherwise those of the keyspace
+	// that has the name are newer, and pass to its successor.
+	Access   Access
+	Settings GroupSettings
 }
 
 // IsZero reports whether p says nothing.
-func (p Policy) IsZero() bool { return p.Tenant == 0 && p.Access.IsZero() && p.Wishes.IsZero() }
+func (p Policy) IsZero() bool { return p.Tenant == 0 && p.Access.IsZero() && p.Settings.IsZero() }
 
 // Policy returns the part of g's row that a restore gives back with the name. cluster is the id of
 // the cluster that has stored the row.
 func (g *Group) Policy(cluster wire.ClusterID) Policy {
-	return Policy{Tenant: g.TenantID(cluster), Access: g.Access, Wishes: g.Wishes}
+	return Policy{Tenant: g.TenantID(cluster), Access: g.Access, Settings: g.Settings}
 }
 
 // Text encodes p for a request. It is empty for the zero Policy.
@@ -59,7 +59,7 @@ func (c SwapWithPolicy) Append(dst []byte) []byte { return appendChange(dst, kin
 func (c SwapWithPolicy) apply(s *pendingView, _ wire.Term) Result {
 	g, _ := s.FindGroup(c.Swap.ID)
 	isRepeated, nameIsFree := g.Name == c.Swap.Name, c.Swap.Old == 0
-	g.Access, g.Wishes = c.Policy.Access, c.Policy.Wishes
+	g.Access, g.Settings = c.Policy.Access, c.Policy.Settings
 	if s.Level() < level.Version08 || (nameIsFree && !isRepeated && !s.admitsPolicyOf(&g)) {
 		return Result{RefusedInvalid, uint64(c.Swap.ID)}
 	}
@@ -70,7 +70,7 @@ func (c SwapWithPolicy) apply(s *pendingView, _ wire.Term) Result {
 
 	g, _ = s.FindGroup(c.Swap.ID)
 	if nameIsFree {
-		g.Access, g.Wishes = c.Policy.Access, c.Policy.Wishes
+		g.Access, g.Settings = c.Policy.Access, c.Policy.Settings
 		s.settleMissing(&g)
 	}
 	s.putGroup(g)

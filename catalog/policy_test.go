@@ -19,7 +19,7 @@ func reachLevel8(t *testing.T, c *Catalog) {
 }
 
 func TestPolicyComesWithTheName(t *testing.T) {
-	policy := Policy{7, Access{Suspended: true, Authorities: []Authority{"x"}}, Wishes{AuditWrites: true}}
+	policy := Policy{7, Access{Suspended: true, Authorities: []Authority{"x"}}, GroupSettings{AuditWrites: true}}
 	parsed, err := ParsePolicy(policy.Text())
 	must(t, err)
 	free := SwapWithPolicy{Swap{ID: 4, Old: 0, Name: "b", OldName: "was", Until: 200}, parsed}
@@ -35,7 +35,7 @@ func TestPolicyComesWithTheName(t *testing.T) {
 	wantSetAside(t, c, 4, "next", 100)
 
 	wantOutcomes(t, apply(t, c, 1, free), Done)
-	if g := group(t, c, 4); g.Name != "b" || g.Tenant != 7 || !g.Access.Equal(policy.Access) || !g.Wishes.AuditWrites {
+	if g := group(t, c, 4); g.Name != "b" || g.Tenant != 7 || !g.Access.Equal(policy.Access) || !g.Settings.AuditWrites {
 		t.Errorf("the keyspace is %+v", g)
 	}
 	if left := group(t, c, 0).Missing; len(left) != 1 || left[0].Name != property.Open {

@@ -21,10 +21,10 @@ type Provenance struct {
 	// not 0 if Tenant is not. CopyOf also has unknownSource if that keyspace is untraced.
 	Tenant, Lineage uint64
 	CopyOf          []uint64 `max:"copies"`
-	// Holder identifies that keyspace's cluster and name (holderTag). LastBelow, unless it is 0,
+	// NameOwner identifies that keyspace's cluster and name (ownerTag). LastBelow, unless it is 0,
 	// says that no group there with a lower id has had the name after this tenant. They are the
 	// evidence for a Reservation that does not know its tenant.
-	Holder    uint64
+	NameOwner uint64
 	LastBelow wire.GroupID
 	// Follows says that the keyspace follows the one from which its data comes.
 	Follows bool
@@ -46,16 +46,16 @@ func (g *Group) Provenance(cluster wire.ClusterID) Provenance {
 		sources = Provenance{Tenant: unknownSource}.Sources(sources, 0)
 	}
 	return Provenance{
-		Tenant:  g.TenantID(cluster),
-		Lineage: g.LineageID(cluster),
-		CopyOf:  sources,
-		Holder:  holderTag(cluster, g.OwnName()),
+		Tenant:    g.TenantID(cluster),
+		Lineage:   g.LineageID(cluster),
+		CopyOf:    sources,
+		NameOwner: ownerTag(cluster, g.OwnName()),
 	}
 }
 
-// holderTag shortens a cluster's id and a name to a number. A record with the id itself would never
+// ownerTag shortens a cluster's id and a name to a number. A record with the id itself would never
 // count as zero, and so would be sent to nodes that cannot read it.
-func holderTag(cluster wire.ClusterID, name string) uint64 {
+func ownerTag(cluster wire.ClusterID, name string) uint64 {
 	return hashedID(append(cluster[:], name...))
 }
 
@@ -77,7 +77,7 @@ func (p Provenance) equal(o Provenance) bool {
 	return p.Tenant == o.Tenant &&
 		p.Lineage == o.Lineage &&
 		slices.Equal(p.CopyOf, o.CopyOf) &&
-		p.Holder == o.Holder &&
+		p.NameOwner == o.NameOwner &&
 		p.LastBelow == o.LastBelow &&
 		p.Follows == o.Follows &&
 		p.Restores == o.Restores &&

@@ -94,7 +94,7 @@ func (s *View) Returns(r Reservation, p Provenance) bool {
 	case r.Lineage != 0:
 		return r.Lineage == p.Lineage
 	}
-	return p.LastBelow != 0 && p.Holder == holderTag(s.Identity.ClusterID, r.Name) && !s.mayHaveLostName(r.Name, p.LastBelow)
+	return p.LastBelow != 0 && p.NameOwner == ownerTag(s.Identity.ClusterID, r.Name) && !s.mayHaveLostName(r.Name, p.LastBelow)
 }
 
 // Admits reports whether r lets a keyspace with the provenance p have its name. It is exported for
@@ -193,8 +193,8 @@ func (c ReuseName) apply(s *pendingView, _ wire.Term) Result {
 	if !s.reservesNames() || (c.Keeps && !s.keepsTraces()) || CheckKeyspaceName(c.Name) != nil {
 		return Result{RefusedInvalid, 0}
 	}
-	if holder, isTaken := s.NameHolder(c.Name); isTaken {
-		return Result{RefusedName, uint64(holder)}
+	if owner, isTaken := s.NameOwner(c.Name); isTaken {
+		return Result{RefusedName, uint64(owner)}
 	}
 	r := s.Reservation(c.Name)
 	_, isRevoked := s.FindRevocation(RevokedKeyspace, c.Name)

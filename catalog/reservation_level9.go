@@ -18,30 +18,30 @@ func (s *View) inferReservation(name string) Reservation {
 	// A revocation that a standby has copied says nothing of this cluster's keyspaces. But it ends
 	// HadTenant like any other, so only a last holder that still exists then shows the tenant.
 	revocation, isRevoked := s.FindRevocation(RevokedKeyspace, name)
-	last, hasHolder := s.LastHolder(name)
-	if !s.HadTenant(name) && (!isRevoked || (revocation.Origin != 0 && !hasHolder)) {
+	last, hasOwner := s.LastOwner(name)
+	if !s.HadTenant(name) && (!isRevoked || (revocation.Origin != 0 && !hasOwner)) {
 		return Reservation{Name: name}
 	}
 	r := Reservation{Name: name, State: NameReserved}
-	if hasHolder {
+	if hasOwner {
 		r.Lineage = last.LineageID(s.Identity.ClusterID)
 	}
 	return r
 }
 
-// LastHolder returns the keyspace that has had name last, if it has lost it and still exists. It is
+// LastOwner returns the keyspace that has had name last, if it has lost it and still exists. It is
 // exported for flotilla's own packages.
-func (s *View) LastHolder(name string) (*Group, bool) {
+func (s *View) LastOwner(name string) (*Group, bool) {
 	for g := range s.Live() {
-		if g.FormerName == name && g.isLastHolder() {
+		if g.FormerName == name && g.isLastOwner() {
 			return g, true
 		}
 	}
 	return nil, false
 }
 
-// isLastHolder reports whether no keyspace has had g's former name since g. Only a tenure tells.
-func (g *Group) isLastHolder() bool { return g.Last.Order != 0 && g.Last.Next == 0 }
+// isLastOwner reports whether no keyspace has had g's former name since g. Only a tenure tells.
+func (g *Group) isLastOwner() bool { return g.Last.Order != 0 && g.Last.Next == 0 }
 
 // mayHaveLostName reports whether a group with the id first or a higher one may have had name,
 // which is free. Any group that is deleted may have.
@@ -65,7 +65,7 @@ func (s *pendingView) migrateToReservations() {
 	cluster := s.ClusterAccess()
 	lineages := map[string]uint64{}
 	for g := range s.Live() {
-		if g.isLastHolder() {
+		if g.isLastOwner() {
 			lineages[g.FormerName] = g.LineageID(s.Identity.ClusterID)
 		}
 	}
@@ -74,7 +74,7 @@ func (s *pendingView) migrateToReservations() {
 	// ones are dropped first, since their certificates open nothing.
 	orders := map[string]uint64{}
 	for r := range cluster.RevokedNames.All() {
-		if _, hasHolder := lineages[r.Name]; r.Origin == 0 || hasHolder {
+		if _, hasOwner := lineages[r.Name]; r.Origin == 0 || hasOwner {
 			orders[r.Name] = 0
 		}
 	}

@@ -50,7 +50,7 @@ func TestAReservedNameGoesOnlyToItsTenant(t *testing.T) {
 
 				c, path = atLevel(t, level.Version10)
 				apply(t, c, 1, lose)
-				for _, other := range []Provenance{{}, {Tenant: 7, Lineage: 7, Holder: own.Holder, LastBelow: 99}} {
+				for _, other := range []Provenance{{}, {Tenant: 7, Lineage: 7, NameOwner: own.NameOwner, LastBelow: 99}} {
 					wantOutcomes(t, apply(t, c, 1, get(other)[0]), RefusedReserved)
 				}
 				apply(t, c, 1, get(own)...)
@@ -139,7 +139,7 @@ func TestNamesThatRelease09RemembersAreReserved(t *testing.T) {
 	wantReserved := func() {
 		t.Helper()
 		v := c.View()
-		kept, _ := v.LastHolder("aside")
+		kept, _ := v.LastOwner("aside")
 		for name, lineage := range map[string]uint64{"deleted": 0, "forgotten": 0, "revoked": 0, "aside": kept.Tenant} {
 			if r := v.Reservation(name); r.State != NameReserved || r.Lineage != lineage {
 				t.Errorf("at level %d, the reservation is %+v", v.Level(), r)
@@ -150,7 +150,7 @@ func TestNamesThatRelease09RemembersAreReserved(t *testing.T) {
 		}
 
 		// Without a tenant id, only evidence that covers all deleted groups brings a name back.
-		r, p := v.Reservation("deleted"), Provenance{Tenant: 7, Lineage: 7, Holder: holderTag(v.Identity.ClusterID, "deleted")}
+		r, p := v.Reservation("deleted"), Provenance{Tenant: 7, Lineage: 7, NameOwner: ownerTag(v.Identity.ClusterID, "deleted")}
 		again, _ := v.Keyspace("again")
 		for below, want := range map[wire.GroupID]bool{0: false, 2: false, again: true, v.NextGroupID(): true} {
 			p.LastBelow = below
@@ -158,11 +158,11 @@ func TestNamesThatRelease09RemembersAreReserved(t *testing.T) {
 				t.Errorf("at level %d, the last holder below group %d returns: %t", v.Level(), below, !want)
 			}
 		}
-		p.Holder, p.LastBelow = holderTag(wire.ClusterID{0xee}, "deleted"), again
+		p.NameOwner, p.LastBelow = ownerTag(wire.ClusterID{0xee}, "deleted"), again
 		if v.Returns(r, p) {
 			t.Errorf("at level %d, the last holder in another cluster returns", v.Level())
 		}
-		p.Holder = holderTag(v.Identity.ClusterID, "unused")
+		p.NameOwner = ownerTag(v.Identity.ClusterID, "unused")
 		if v.Returns(r, p) {
 			t.Errorf("at level %d, the last holder of another name returns", v.Level())
 		}

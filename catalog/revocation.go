@@ -50,7 +50,7 @@ type Revocation struct {
 	Note string `max:"note"`
 	// Origin is 0 for a revocation that was made in this cluster. A standby cluster also copies the
 	// revocations of the cluster that it follows. In such a copy, Origin identifies the cluster
-	// that made the revocation, by its View.Life.
+	// that made the revocation, by its View.HistoryHash.
 	Origin uint64 `record:",optional"`
 }
 

@@ -257,7 +257,7 @@ func TestFullTablesFitAJoiner(t *testing.T) {
 		Leader:   1001,
 		Tenant:   1 << 63,
 	}.Founded()
-	g.Since, g.Wishes.LeaderZones = slices.Repeat([]Since{{1001, 1 << 40}}, 18), slices.Repeat(
+	g.Since, g.Settings.LeaderZones = slices.Repeat([]Since{{1001, 1 << 40}}, 18), slices.Repeat(
 		[]string{name}, MaxLeaderZones,
 	)
 	r := Revocation{RevokedForeign, name + "n", 1 << 33, 1 << 33, 0, name[:MaxRevocationNote], 1 << 63}

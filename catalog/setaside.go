@@ -46,11 +46,11 @@ func (c Keep) Append(dst []byte) []byte { return appendChange(dst, kindKeep, &c)
 
 func (c SetAside) apply(s *pendingView, _ wire.Term) Result {
 	g, _ := s.FindGroup(c.ID)
-	holder, newNameTaken := s.NameHolder(c.NewName)
+	owner, newNameTaken := s.NameOwner(c.NewName)
 	wellFormed := c.Until > 0 && CheckKeyspaceName(c.NewName) == nil
 	isLive := g.Stage() == stage.Live
 	isDeletion := s.recordsTenures() && strings.HasSuffix(c.NewName, stage.DeletedSuffix(c.ID)) && c.Until != Forever
-	keepsItsName := isDeletion && !isLive && holder == c.ID
+	keepsItsName := isDeletion && !isLive && owner == c.ID
 	switch {
 	case g.Name == "":
 		return Result{RefusedUnknown, uint64(c.ID)}
@@ -59,7 +59,7 @@ func (c SetAside) apply(s *pendingView, _ wire.Term) Result {
 	case (!isLive && !isDeletion) || !wellFormed || s.Level() < level.Version08:
 		return Result{RefusedInvalid, uint64(c.ID)}
 	case newNameTaken && !keepsItsName:
-		return Result{RefusedName, uint64(holder)}
+		return Result{RefusedName, uint64(owner)}
 	}
 
 	if isLive {

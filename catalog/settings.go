@@ -10,13 +10,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Wishes holds the settings that an operator can change at run time
+// GroupSettings holds the settings that an operator can change at run time
 // (internal/host/steward/DESIGN.md#zones-and-dead-nodes). Most of them control the placement of
-// replicas. The Wishes of group 0 apply to the whole cluster. A keyspace can have Wishes of its
-// own, which override the cluster's. A field that is zero counts as not set.
+// replicas. The GroupSettings of group 0 apply to the whole cluster. A keyspace can have
+// GroupSettings of its own, which override the cluster's. A field that is zero counts as not set.
 //
 // The tags max, binary and record control the stored encoding; see package record.
-type Wishes struct {
+type GroupSettings struct {
 	// Replication is the number of voters that a data group, which is any group but group 0, is
 	// to have.
 	Replication uint64 `max:"members"`
@@ -61,9 +61,9 @@ type Wishes struct {
 }
 
 const (
-	// Never is a special value of a setting. As Wishes.ReplaceAfter, it means that no node is ever
-	// replaced. As Wishes.HistorySeconds, it means that all history is kept. As Wishes.WriteRate,
-	// it means that no write is slowed, whatever rate the cluster has.
+	// Never is a special value of a setting. As GroupSettings.ReplaceAfter, it means that no node
+	// is ever replaced. As GroupSettings.HistorySeconds, it means that all history is kept. As
+	// GroupSettings.WriteRate, it means that no write is slowed, whatever rate the cluster has.
 	Never = 1<<32 - 1
 	// defaultReplaceAfter is the default of ReplaceAfter. It is long enough for a reboot, and for a
 	// slow start after it.
@@ -71,10 +71,10 @@ const (
 )
 
 // IsZero reports whether no field of w is set.
-func (w Wishes) IsZero() bool { return w.Equal(Wishes{}) }
+func (w GroupSettings) IsZero() bool { return w.Equal(GroupSettings{}) }
 
 // Equal reports whether w and o have the same settings.
-func (w Wishes) Equal(o Wishes) bool {
+func (w GroupSettings) Equal(o GroupSettings) bool {
 	return w.Replication == o.Replication &&
 		w.ReadReplicas == o.ReadReplicas &&
 		w.ReplaceAfter == o.ReplaceAfter &&
@@ -91,18 +91,18 @@ func (w Wishes) Equal(o Wishes) bool {
 		w.MaxRequestBytes == o.MaxRequestBytes
 }
 
-// Wishes returns the settings for the whole cluster.
-func (s *View) Wishes() Wishes {
+// GroupSettings returns the settings for the whole cluster.
+func (s *View) ClusterSettings() GroupSettings {
 	if i, found := s.searchGroup(wire.MetadataGroup); found {
-		return s.Groups[i].Wishes
+		return s.Groups[i].Settings
 	}
-	return Wishes{}
+	return GroupSettings{}
 }
 
 // AuditsWrites reports whether group id is a keyspace whose writes go into the audit log.
 func (s *View) AuditsWrites(id wire.GroupID) bool {
 	i, found := s.searchGroup(id)
-	return found && s.Groups[i].Wishes.AuditWrites
+	return found && s.Groups[i].Settings.AuditWrites
 }
 
 // WriteRateOf returns how many bytes a second the clients of keyspace id may write, or 0 for no
@@ -113,7 +113,7 @@ func (s *View) WriteRateOf(id wire.GroupID) uint64 {
 		if !found {
 			continue
 		}
-		if rate := s.Groups[i].Wishes.WriteRate; rate == Never {
+		if rate := s.Groups[i].Settings.WriteRate; rate == Never {
 			return 0
 		} else if rate > 0 {
 			return rate
@@ -129,18 +129,18 @@ func (s *View) RequestLimitsOf(id wire.GroupID) (bytes, txnOps uint64) {
 	if !found {
 		return 0, 0
 	}
-	return s.Groups[i].Wishes.MaxRequestBytes, s.Groups[i].Wishes.MaxTxnOps
+	return s.Groups[i].Settings.MaxRequestBytes, s.Groups[i].Settings.MaxTxnOps
 }
 
 // Replication returns how many voters a data group is to have unless it has a setting of its own.
 // That is the cluster's setting, or else the number with which the cluster was bootstrapped.
 func (s *View) Replication() uint64 {
-	return cmp.Or(s.Wishes().Replication, s.Settings.Replication)
+	return cmp.Or(s.ClusterSettings().Replication, s.Settings.Replication)
 }
 
 // ReplicationOf returns how many voters the data group g is to have.
 func (s *View) ReplicationOf(g *Group) uint64 {
-	return cmp.Or(g.Wishes.Replication, s.Replication())
+	return cmp.Or(g.Settings.Replication, s.Replication())
 }
 
 // ReplaceAfter returns how long a node may be down before its replicas are rebuilt elsewhere, or 0
@@ -148,7 +148,7 @@ func (s *View) ReplicationOf(g *Group) uint64 {
 // cluster, the default is never, because the operators of such a cluster do not expect nodes to be
 // replaced automatically.
 func (s *View) ReplaceAfter() time.Duration {
-	switch seconds := s.Wishes().ReplaceAfter; {
+	switch seconds := s.ClusterSettings().ReplaceAfter; {
 	case seconds == Never:
 		return 0
 	case seconds > 0:
@@ -172,12 +172,12 @@ func CheckZone(zone string) error {
 	return nil
 }
 
-// SetWishes is the command that replaces the settings of group 0, a keyspace or a named group. Was
-// has the settings that the proposer saw. If they have changed since, the outcome is
+// SetGroupSettings is the command that replaces the settings of group 0, a keyspace or a named
+// group. Was has the settings that the proposer saw. If they have changed since, the outcome is
 // RefusedVersion.
-type SetWishes struct {
-	ID          wire.GroupID
-	Was, Wishes Wishes
+type SetGroupSettings struct {
+	ID            wire.GroupID
+	Was, Settings GroupSettings
 }
 
 // SetZone is the command that sets the zone of a node. An empty Zone means that the node is in
@@ -188,19 +188,21 @@ type SetZone struct {
 }
 
 // Append implements Change.
-func (c SetWishes) Append(dst []byte) []byte { return appendChange(dst, kindSetWishes, &c) }
+func (c SetGroupSettings) Append(dst []byte) []byte {
+	return appendChange(dst, kindSetGroupSettings, &c)
+}
 
 // Append implements Change.
 func (c SetZone) Append(dst []byte) []byte { return appendChange(dst, kindSetZone, &c) }
 
-func (c SetWishes) apply(s *pendingView, _ wire.Term) Result {
+func (c SetGroupSettings) apply(s *pendingView, _ wire.Term) Result {
 	g, found := s.FindGroup(c.ID)
-	was := g.Wishes
-	g.Wishes = c.Wishes
+	was := g.Settings
+	g.Settings = c.Settings
 	switch {
 	case !found || g.Deleted:
 		return Result{RefusedUnknown, uint64(c.ID)}
-	case was.Equal(c.Wishes):
+	case was.Equal(c.Settings):
 		return Result{Unchanged, s.Topology.Version}
 	case !was.Equal(c.Was):
 		return Result{RefusedVersion, s.Topology.Version}
@@ -210,7 +212,7 @@ func (c SetWishes) apply(s *pendingView, _ wire.Term) Result {
 
 	// If the read replicas are turned off, remove them here. Once the setting is 0, placement would
 	// take them for learners that an operator has placed by hand, and would keep them.
-	if was.ReadReplicas > 0 && c.Wishes.ReadReplicas == 0 {
+	if was.ReadReplicas > 0 && c.Settings.ReadReplicas == 0 {
 		g.Learners = nil
 	}
 	s.putGroup(g)
@@ -261,13 +263,14 @@ func (s *View) validZone(n Node) error {
 	return CheckZone(n.Zone)
 }
 
-// validGroupSettings checks g.Wishes. Group 0 and keyspaces (the groups with a Name) have settings,
-// from upgrade level 3 on (s.Upgraded). Some settings apply only to group 0, and some only to
-// keyspaces. A named group may have its own replication, and no other group has any setting.
+// validGroupSettings checks g.Settings. Group 0 and keyspaces (the groups with a Name) have
+// settings, from upgrade level 3 on (s.Upgraded). Some settings apply only to group 0, and some
+// only to keyspaces. A named group may have its own replication, and no other group has any
+// setting.
 func (s *View) validGroupSettings(g *Group) error {
-	w, clusterWide := &g.Wishes, g.ID == wire.MetadataGroup
+	w, clusterWide := &g.Settings, g.ID == wire.MetadataGroup
 	switch {
-	case w.IsZero(), g.PlainName != "" && w.Equal(Wishes{Replication: w.Replication}):
+	case w.IsZero(), g.PlainName != "" && w.Equal(GroupSettings{Replication: w.Replication}):
 		return nil
 	case !s.Upgraded || (!clusterWide && g.Name == ""):
 		return fmt.Errorf("group %d has settings, but is neither group 0 nor a keyspace of an upgraded cluster", g.ID)
@@ -285,11 +288,11 @@ func (s *View) validGroupSettings(g *Group) error {
 }
 
 // hasKeyspaceOnly reports whether w has a setting that applies only to a keyspace.
-func (w Wishes) hasKeyspaceOnly() bool {
+func (w GroupSettings) hasKeyspaceOnly() bool {
 	return w.ReadReplicas > 0 || w.AuditWrites || w.MaxTxnOps > 0 || w.MaxRequestBytes > 0
 }
 
 // hasClusterOnly reports whether w has a setting that applies only to the whole cluster.
-func (w Wishes) hasClusterOnly() bool {
+func (w GroupSettings) hasClusterOnly() bool {
 	return w.ReplaceAfter > 0 || len(w.Maintenance) > 0 || w.CountOnly || w.NoDetours || w.RemoveAfter > 0
 }

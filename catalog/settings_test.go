@@ -8,11 +8,11 @@ import (
 
 func TestSettingsAndZonesAreKept(t *testing.T) {
 	c, path := bootstrapped(t)
-	cluster := Wishes{Replication: 5, LeaderZones: []string{"a", "b"}, ReplaceAfter: 60, Maintenance: nodes(2)}
-	own := Wishes{Replication: 1, ReadReplicas: 1}
+	cluster := GroupSettings{Replication: 5, LeaderZones: []string{"a", "b"}, ReplaceAfter: 60, Maintenance: nodes(2)}
+	own := GroupSettings{Replication: 1, ReadReplicas: 1}
 	wantOutcomes(
 		t,
-		apply(t, c, 1, keyspace("k"), SetWishes{Wishes: cluster}, SetZone{1, "a"}),
+		apply(t, c, 1, keyspace("k"), SetGroupSettings{Settings: cluster}, SetZone{1, "a"}),
 		Done,
 		RefusedInvalid,
 		RefusedInvalid,
@@ -24,9 +24,9 @@ func TestSettingsAndZonesAreKept(t *testing.T) {
 			c,
 			1,
 			Upgrade{Seen: nodes(1, 2, 3)},
-			SetWishes{Wishes: cluster},
-			SetWishes{Wishes: cluster},
-			SetWishes{Wishes: Wishes{Replication: 2}},
+			SetGroupSettings{Settings: cluster},
+			SetGroupSettings{Settings: cluster},
+			SetGroupSettings{Settings: GroupSettings{Replication: 2}},
 		),
 		Done,
 		Done,
@@ -39,10 +39,10 @@ func TestSettingsAndZonesAreKept(t *testing.T) {
 			t,
 			c,
 			1,
-			SetWishes{ID: 1, Wishes: own},
-			SetWishes{ID: 9, Wishes: own},
-			SetWishes{ID: 3, Wishes: cluster},
-			SetWishes{ID: 3, Wishes: own},
+			SetGroupSettings{ID: 1, Settings: own},
+			SetGroupSettings{ID: 9, Settings: own},
+			SetGroupSettings{ID: 3, Settings: cluster},
+			SetGroupSettings{ID: 3, Settings: own},
 		),
 		RefusedInvalid,
 		RefusedUnknown,
@@ -69,12 +69,12 @@ func TestSettingsAndZonesAreKept(t *testing.T) {
 	v := c.View()
 	plain, _ := v.FindGroup(1)
 	k, _ := v.FindGroup(3)
-	if !v.Wishes().Equal(cluster) || v.ReplicationOf(&plain) != 5 || v.ReplicationOf(&k) != 1 ||
+	if !v.ClusterSettings().Equal(cluster) || v.ReplicationOf(&plain) != 5 || v.ReplicationOf(&k) != 1 ||
 		v.ReplaceAfter() != time.Minute || v.Topology.Nodes[0].Zone != "a" {
-		t.Errorf("the cluster has %+v, the keyspace %+v, and the nodes are %+v", v.Wishes(), k.Wishes, v.Topology.Nodes)
+		t.Errorf("the cluster has %+v, the keyspace %+v, and the nodes are %+v", v.ClusterSettings(), k.Settings, v.Topology.Nodes)
 	}
 
-	apply(t, c, 1, SetWishes{ID: 3, Was: own})
+	apply(t, c, 1, SetGroupSettings{ID: 3, Was: own})
 	k, _ = c.View().FindGroup(3)
 	if len(k.Learners) > 0 {
 		t.Errorf("without a setting for read replicas, the keyspace keeps %v", k.Learners)

@@ -26,9 +26,9 @@ type Standby struct {
 	// empty, all are selected.
 	Keyspaces []string `max:"patterns" binary:"name" json:"keyspaces,omitzero"`
 	Except    []string `max:"patterns" binary:"name" json:"except,omitzero"`
-	// Life is the source's View.Life, a number that identifies its history, as this cluster last
-	// accepted it. If the source reports another number, it was rebuilt or restored.
-	Life uint64 `json:"life,string,omitzero"`
+	// HistoryHash is the source's View.HistoryHash, a number that identifies its history, as this
+	// cluster last accepted it. If the source reports another number, it was rebuilt or restored.
+	HistoryHash uint64 `json:"life,string,omitzero"`
 }
 
 // IsZero reports whether s declares nothing.
@@ -40,7 +40,7 @@ func (s Standby) Equal(o Standby) bool {
 		s.Credentials == o.Credentials &&
 		equalLists(s.Keyspaces, o.Keyspaces) &&
 		equalLists(s.Except, o.Except) &&
-		s.Life == o.Life
+		s.HistoryHash == o.HistoryHash
 }
 
 // Covers reports whether the source's keyspace of this name is to be followed.
@@ -87,9 +87,9 @@ func (s *View) Standby() Standby {
 	return Standby{}
 }
 
-// Life returns a number that identifies the history of this catalog, and is never 0. A standby
-// compares it with Standby.Life to notice that its source was rebuilt or restored. It changes
-// whenever the catalog may have lost changes, because it is a hash of three things:
+// HistoryHash returns a number that identifies the history of this catalog, and is never 0. A
+// standby compares it with Standby.Life to notice that its source was rebuilt or restored. It
+// changes whenever the catalog may have lost changes, because it is a hash of three things:
 //   - The cluster's id. It differs in a restored cluster.
 //   - The epoch of the last recovery of group 0.
 //   - The generation of the first registered node, which identifies its data directory. A cluster
@@ -97,7 +97,7 @@ func (s *View) Standby() Standby {
 //
 // So the life also changes if the first node gets a new disk, although nothing is lost then. That
 // errs on the safe side.
-func (s *View) Life() uint64 {
+func (s *View) HistoryHash() uint64 {
 	meta, _ := s.FindGroup(wire.MetadataGroup)
 	id := s.Identity.ClusterID
 	b := binary.BigEndian.AppendUint64(id[:], uint64(meta.Recovery.Epoch))

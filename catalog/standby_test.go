@@ -13,7 +13,7 @@ func TestStandbyAndIssuersAreStoredFromLevel5(t *testing.T) {
 		Credentials: "/a",
 		Keyspaces:   []string{"prod-*"},
 		Except:      []string{"prod-?"},
-		Life:        1 << 63,
+		HistoryHash: 1 << 63,
 	}
 	declare := SetStandby{Standby: first}
 	issuers := SetIssuers{3, []Issuer{{Cluster: "a", CA: "one"}, {Cluster: "a", CA: "two"}}}

@@ -34,17 +34,17 @@ func wantSetAside(t *testing.T, c *Catalog, id wire.GroupID, name string, until 
 func TestAccessAndSettingsFollowTheNameAtASwap(t *testing.T) {
 	c, path := withSuccessor(t)
 	wantSetAside(t, c, 4, "next", 100) // from its first moment, since its node may die at any time
-	wishes := Wishes{ReadReplicas: 1, AuditWrites: true}
+	groupSettings := GroupSettings{ReadReplicas: 1, AuditWrites: true}
 	swap := Swap{ID: 4, Old: 3, Name: "a", OldName: "was", Until: 200}
 	wantOutcomes(
 		t,
-		apply(t, c, 1, SetWishes{ID: 3, Wishes: Wishes{ReadReplicas: 1}}, PrepareSwap{4, "a"}, PrepareSwap{4, "a"}),
+		apply(t, c, 1, SetGroupSettings{ID: 3, Settings: GroupSettings{ReadReplicas: 1}}, PrepareSwap{4, "a"}, PrepareSwap{4, "a"}),
 		Done,
 		Done,
 		Unchanged,
 	)
-	if g := group(t, c, 4); g.Wishes.ReadReplicas != 1 {
-		t.Errorf("the successor has the wishes %+v", g.Wishes)
+	if g := group(t, c, 4); g.Settings.ReadReplicas != 1 {
+		t.Errorf("the successor has the wishes %+v", g.Settings)
 	}
 
 	apply(
@@ -54,14 +54,14 @@ func TestAccessAndSettingsFollowTheNameAtASwap(t *testing.T) {
 		Trust{3, []Authority{"x"}},
 		SetOpen{3, true},
 		SetSuspended{3, true},
-		SetWishes{3, Wishes{ReadReplicas: 1}, wishes},
+		SetGroupSettings{3, GroupSettings{ReadReplicas: 1}, groupSettings},
 	)
 	before := c.View()
 	wantOutcomes(t, apply(t, c, 1, swap, swap, PrepareSwap{4, "a"}), Done, Unchanged, Unchanged)
 	wantSetAside(t, c, 3, "was", 200)
 	g := group(t, c, 4)
 	if g.Until != 0 ||
-		!g.Wishes.Equal(wishes) ||
+		!g.Settings.Equal(groupSettings) ||
 		!g.Access.Equal(Access{Open: true, Authorities: []Authority{"x"}, Suspended: true}) {
 		t.Errorf("the successor has become %+v", g)
 	}

@@ -21,8 +21,8 @@ func (s *pendingView) migrateToTenures() {
 			g.Tenant = hashedID(binary.BigEndian.AppendUint64(nil, s.TenantOf(g.ID)^uint64(g.ID)))
 			g.Until = 0
 			s.putGroup(g)
-		} else if holder, isTaken := s.Keyspace(g.FormerName); isTaken {
-			g.Last.Next = holder
+		} else if owner, isTaken := s.Keyspace(g.FormerName); isTaken {
+			g.Last.Next = owner
 			s.putGroup(g)
 		}
 	}

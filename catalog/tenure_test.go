@@ -45,7 +45,7 @@ func TestLosingANameNotesTheTenure(t *testing.T) {
 	}
 }
 
-func TestTenureNamesOnlyTheNextHolder(t *testing.T) {
+func TestTenureNamesOnlyTheNextOwner(t *testing.T) {
 	c, _ := atLevel(t, level.Version09)
 	next := keyspace("a")
 	next.At = 6000

@@ -66,10 +66,10 @@ func validMachine(s *View) error {
 
 // Require checks that a feature may be used. needed is the feature's level, and what describes the
 // feature for the error. The error has CodeConflict, and names the command with which the operator
-// raises the level. Levels up to level.Floor are never refused here, since a cluster reaches them
-// before it serves.
+// raises the level. Levels up to level.MinServing are never refused here, since a cluster reaches
+// them before it serves.
 func (s *View) Require(needed Level, what string) error {
-	if needed <= max(s.Level(), level.Floor) {
+	if needed <= max(s.Level(), level.MinServing) {
 		return nil
 	}
 	return &wire.Error{Code: wire.CodeConflict, Detail: s.Level().TooLowFor(needed, what)}

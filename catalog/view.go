@@ -22,7 +22,7 @@ type Identity struct {
 // Settings are chosen when the cluster is bootstrapped and the same on all nodes.
 type Settings struct {
 	// Groups is the number of data groups, which are the groups other than group 0. Replication is
-	// the default number of voters of each. A group's own settings (Wishes.Replication) may
+	// the default number of voters of each. A group's own settings (GroupSettings.Replication) may
 	// override it; View.Replication gives the number in effect.
 	Groups, Replication uint64
 }
@@ -236,7 +236,7 @@ func (s *View) HasLeft(id wire.GroupID, own *wire.Membership) bool {
 // and the status announces it.
 func (s *View) WaitEnds(id wire.NodeID) bool {
 	needed, _ := LevelOf(ReplaceNodeLate{})
-	return s.Level() >= needed && s.ReplaceAfter() > 0 && !slices.Contains(s.Wishes().Maintenance, id)
+	return s.Level() >= needed && s.ReplaceAfter() > 0 && !slices.Contains(s.ClusterSettings().Maintenance, id)
 }
 
 // Digest is a checksum of group 0's state, without the applied index. Nodes that have applied the

@@ -13,9 +13,10 @@ type conditions struct {
 	// seen has the conditions by name, and none whose Tenant is 0. Copies of a client share the
 	// map, so it is replaced and never changed.
 	seen map[string]ops.Seen
-	// canvassed says that the caller has just asked all nodes, so the client's own guards need not.
-	canvassed bool
-	// shunned are the nodes to which no request may go. A canvass still asks them.
+	// skipsPreflight says that the caller has just asked all nodes, so the client's own guards need
+	// not.
+	skipsPreflight bool
+	// shunned are the nodes to which no request may go. A preflight check still asks them.
 	shunned []wire.NodeID
 }
 
@@ -49,11 +50,11 @@ func (c *Client) ForName(name string) *Client {
 	return &copied
 }
 
-// Canvassed returns a client whose guards ask nobody, for a caller that has just made one canvass
-// for many requests. It is exported for flotilla's own packages.
-func (c *Client) Canvassed() *Client {
+// WithoutPreflight returns a client whose guards ask nobody, for a caller that has just made one
+// preflight check for many requests. It is exported for flotilla's own packages.
+func (c *Client) WithoutPreflight() *Client {
 	copied := *c
-	copied.conditions.canvassed = true
+	copied.conditions.skipsPreflight = true
 	return &copied
 }
 

@@ -30,7 +30,7 @@
 //	routes.go             the map of shards and leaders
 //	view.go, survey.go    one node's routes or status; the reports of all nodes
 //	groupnames.go         the names of the named groups in a survey
-//	canvass.go            asking all nodes in reach, before something is given up
+//	preflight.go            asking all nodes in reach, before something is given up
 //	retry.go, watch.go    retrying a request; moving calls away from a leader that does not answer
 //	stall.go              replacing a connection that makes no progress
 //	cluster.go            keeping to one cluster, and following its restore

@@ -29,10 +29,10 @@ const (
 	// bestViewTimeout is how long the client waits for the other endpoints when the first to answer
 	// knows no leader. If an endpoint is dead, the wait takes that whole time.
 	bestViewTimeout = time.Second
-	// canvassPatience is how long an address may stay silent before a canvass takes its node for
-	// dead. A handshake over a path of 80 ms can lose two packets in that time. Every recovery
-	// waits this long twice.
-	canvassPatience = time.Second
+	// preflightPatience is how long an address may stay silent before a preflight check takes its
+	// node for dead. A handshake over a path of 80 ms can lose two packets in that time. Every
+	// recovery waits this long twice.
+	preflightPatience = time.Second
 	// tokenTimeout is how long each further node may take to make a join token, after the first
 	// node has refused to make one.
 	tokenTimeout = time.Second

@@ -89,5 +89,5 @@ func isSucceeded(id wire.GroupID, saved, latest *catalog.View) bool {
 	}
 	// A node of the last release may serve below the floor, where a restore need not pass the
 	// tenant's id on. Any new holder may then be its work.
-	return saved.Level() < level.Floor || latest.TenantOf(holder) == saved.TenantOf(id)
+	return saved.Level() < level.MinServing || latest.TenantOf(holder) == saved.TenantOf(id)
 }

@@ -25,27 +25,27 @@ func TestDisasters(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			d := startDisasters(t)
 			access := d.access()
-			for life := 1; life <= 2; life++ {
-				d.writeAndBackUp(life)
+			for timeline := 1; timeline <= 2; timeline++ {
+				d.writeAndBackUp(timeline)
 				d.loseAllNodes()
 				restore(d)
 				for _, tenant := range disasterTenants {
-					d.wantKeys(tenant, fmt.Sprint(tenant, "-", life, "-last"))
+					d.wantKeys(tenant, fmt.Sprint(tenant, "-", timeline, "-last"))
 				}
 				if got := d.access(); got != access {
-					t.Fatalf("loss %d has changed trust, settings or revocations:\n%s\nwant:\n%s", life, got, access)
+					t.Fatalf("loss %d has changed trust, settings or revocations:\n%s\nwant:\n%s", timeline, got, access)
 				}
 			}
 
 			d.writeAndBackUp(3)
-			lives := regexp.MustCompile(`"life":"([^"]*)"`).FindAllStringSubmatch(
+			timelines := regexp.MustCompile(`"life":"([^"]*)"`).FindAllStringSubmatch(
 				d.offline("backup", "lives", "--from", d.bucket, "-o", "json"), -1,
 			)
-			if len(lives) != 3 {
-				t.Fatalf("the bucket has the lives %v, want 3", lives)
+			if len(timelines) != 3 {
+				t.Fatalf("the bucket has the lives %v, want 3", timelines)
 			}
-			for life := 3; life >= 1; life-- {
-				d.checkLife(life, lives[life-1][1])
+			for timeline := 3; timeline >= 1; timeline-- {
+				d.checkTimeline(timeline, timelines[timeline-1][1])
 			}
 		})
 	}
@@ -127,18 +127,18 @@ func (d *disasters) access() string {
 	return fmt.Sprint(d.admin("keyspace", "access", "a"), d.admin("keyspace", "get", "a"), serials)
 }
 
-func momentsOf(life int) []string {
-	return []string{fmt.Sprint(life, "-early"), fmt.Sprint(life, "-last")}
+func momentsOf(timeline int) []string {
+	return []string{fmt.Sprint(timeline, "-early"), fmt.Sprint(timeline, "-last")}
 }
 
 // writeAndBackUp starts the backup, and records two moments. Each life writes less than the one
 // before, so old logs are longer.
-func (d *disasters) writeAndBackUp(life int) {
+func (d *disasters) writeAndBackUp(timeline int) {
 	d.admin("backup", "configure", "--to", d.bucket)
 	d.admin("backup", "verify", "--latest") // it waits for the first bases
-	for _, moment := range momentsOf(life) {
+	for _, moment := range momentsOf(timeline) {
 		for _, tenant := range disasterTenants {
-			for i := range 4 - life {
+			for i := range 4 - timeline {
 				d.inKeyspace(tenant, "put", fmt.Sprint("key/", moment, "/", i+1), fmt.Sprint(tenant, rand.Int()))
 			}
 			d.inKeyspace(tenant, "put", "key/shared", tenant+" "+moment)
@@ -190,10 +190,10 @@ func (d *disasters) restoreTenants() {
 	}
 }
 
-// checkLife restores the tenants at each moment of a life.
-func (d *disasters) checkLife(life int, id string) {
+// checkTimeline restores the tenants at each moment of a life.
+func (d *disasters) checkTimeline(timeline int, id string) {
 	d.offline("backup", "verify", "--from", d.bucket, "--life", id)
-	for _, moment := range momentsOf(life) {
+	for _, moment := range momentsOf(timeline) {
 		at := d.times[moment]
 		d.offline("cluster", "restore", "--dry-run", "--from", d.bucket, "--life", id, "--at", at)
 		for _, tenant := range disasterTenants {

@@ -14,7 +14,7 @@ import (
 // The survivor has missed writes and a keyspace, and a recovery that was killed after group 0 has
 // begun a new life in the backup. The commands for one keyspace must then keep those writes, or say
 // where they are.
-func TestCommandsForOneKeyspaceFindTheEarlierLife(t *testing.T) {
+func TestCommandsForOneKeyspaceFindTheEarlierTimeline(t *testing.T) {
 	d := startDisasters(t)
 	d.admin("backup", "configure", "--to", d.bucket)
 	d.awaitBackup()
@@ -42,9 +42,9 @@ func TestCommandsForOneKeyspaceFindTheEarlierLife(t *testing.T) {
 	runUntilKilled(t, crashpoint.RecoverCatalog, crashing, atSurvivor("cluster", "recover", "--gone", "2,3", "--yes"))
 
 	d.eventually(t, "a new life", func() error {
-		lives := d.offline("backup", "lives", "--from", d.bucket, "-o", "json")
-		if strings.Count(lives, `"life"`) != 2 {
-			return errors.New(lives)
+		timelines := d.offline("backup", "lives", "--from", d.bucket, "-o", "json")
+		if strings.Count(timelines, `"life"`) != 2 {
+			return errors.New(timelines)
 		}
 		return nil
 	})

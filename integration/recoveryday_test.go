@@ -127,7 +127,7 @@ type (
 		Sum       [sha256.Size]byte
 	}
 	storedIndex struct {
-		Life     wire.ClusterID
+		Timeline wire.ClusterID
 		Sections []storedSection
 	}
 )
@@ -144,7 +144,7 @@ type madeUpSection struct {
 type madeUpDay struct {
 	*loss
 	s3         *oldBucket
-	life       wire.ClusterID
+	timeline   wire.ClusterID
 	recipient  age.Recipient
 	compressor *zstd.Encoder
 	// ends has the last extent of each tenant, in the order of loss.tenants.
@@ -164,12 +164,12 @@ func newMadeUpDay(l *loss, s3 *oldBucket) *madeUpDay {
 	// The key of an object is LIFE/keyspaces/NAME/GROUP/KIND-FROM-TO-REVISION-FIRST-LAST.
 	ends := map[string]storedExtent{}
 	for _, key := range d.keys("/keyspaces/") {
-		var life, kind string
+		var timeline, kind string
 		var e storedExtent
 		folders := strings.Split(key, "/")
 		words := folders[0] + " " + folders[3] + " " + strings.ReplaceAll(folders[4], "-", " ")
-		_, err := fmt.Sscan(words, &life, &e.Group, &kind, &e.From, &e.To, &e.Revision)
-		must(l.t, errors.Join(err, errorOf(hex.Decode(d.life[:], []byte(life)))))
+		_, err := fmt.Sscan(words, &timeline, &e.Group, &kind, &e.From, &e.To, &e.Revision)
+		must(l.t, errors.Join(err, errorOf(hex.Decode(d.timeline[:], []byte(timeline)))))
 		e.Name = folders[2]
 		if e.To >= ends[e.Name].To {
 			ends[e.Name] = e
@@ -230,7 +230,7 @@ func (d *madeUpDay) next(i, puts int) (madeUpSection, error) {
 // store puts an object with the sections below the life's folder, and returns its size.
 func (d *madeUpDay) store(key string, sections ...madeUpSection) (int, error) {
 	var object []byte
-	index := storedIndex{Life: d.life}
+	index := storedIndex{Timeline: d.timeline}
 	for _, s := range sections {
 		object = append(object, s.content...)
 		index.Sections = append(index.Sections,
@@ -243,7 +243,7 @@ func (d *madeUpDay) store(key string, sections ...madeUpSection) (int, error) {
 	object = append(object, "FLBK\x01"...)
 
 	headers := map[string]string{"Last-Modified": time.Now().UTC().Format(http.TimeFormat)}
-	key = d.life.String() + "/" + key
+	key = d.timeline.String() + "/" + key
 	_, err := d.s3.store.PutObject(oldBucketName, key, headers, bytes.NewReader(object), int64(len(object)), nil)
 	return len(object), err
 }

@@ -65,7 +65,7 @@ func TestUpgradeCanBeUndone(t *testing.T) {
 		c.surveysAll(t, 1)
 	}
 
-	c.expectOneLife(t)
+	c.expectOneTimeline(t)
 	c.finalize(t)
 	c.compactBySetting(t, keyspace{name: "round-2"})
 	c.awaitWrites(t, keys, 30)
@@ -197,9 +197,9 @@ func (c *testCluster) compactBySetting(t *testing.T, k keyspace) {
 	})
 }
 
-// expectOneLife checks that neither the restarts nor the changes of version have begun a life in
-// the backup.
-func (c *testCluster) expectOneLife(t *testing.T) {
+// expectOneTimeline checks that neither the restarts nor the changes of version have begun a life
+// in the backup.
+func (c *testCluster) expectOneTimeline(t *testing.T) {
 	t.Helper()
 	markers, err := os.ReadDir(c.Path("backup/clusters"))
 	if err != nil || len(markers) != 1 {

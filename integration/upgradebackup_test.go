@@ -67,7 +67,7 @@ func TestUpgradeKeepsACloneOut(t *testing.T) {
 	}
 
 	c.writeToBackup(t, k)
-	c.expectOneLife(t)
+	c.expectOneTimeline(t)
 	c.mustCommand(t, "backup", "verify")
 	for id := 1; id <= c.Size(); id++ {
 		if isExcluded(c.DataDir(id)) {

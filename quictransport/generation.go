@@ -58,11 +58,11 @@ func (t *Transport) requirementsFor(peer wire.NodeID) peerRequirements {
 // node has applied group 0's log up to index 90, and the peer's new directory was registered at 95.
 // The peer reports that it has applied 100, and is accepted.
 func (req peerRequirements) refuse(p *framing.Preface) *CloseError {
-	if p.Profile.Level < min(req.level, uint8(level.Floor)) {
+	if p.Profile.Level < min(req.level, uint8(level.MinServing)) {
 		return &CloseError{Reason: ReasonVersion, Text: fmt.Sprintf(
 			"node %d is older than flotilla %s, and cannot run beside %s: stop all nodes, and start the new version on each",
 			p.Node,
-			level.Floor.Release(),
+			level.MinServing.Release(),
 			level.Top.Release(),
 		)}
 	}

@@ -9,10 +9,10 @@ import (
 	"flotilla/quictransport/framing"
 )
 
-func TestPeerOlderThanTheFloorGetsOneRefusal(t *testing.T) {
+func TestPeerOlderThanMinLevelGetsOneRefusal(t *testing.T) {
 	const want = "node 2 is older than flotilla 0.9, and cannot run beside 0.11: stop all nodes"
-	older := []framing.Profile{{}, {Keyspaces: true}, {Upgraded: true}, {Upgraded: true, Level: uint8(level.Floor) - 1}}
-	for _, at := range []level.Level{level.Floor, level.Top} {
+	older := []framing.Profile{{}, {Keyspaces: true}, {Upgraded: true}, {Upgraded: true, Level: uint8(level.MinServing) - 1}}
+	for _, at := range []level.Level{level.MinServing, level.Top} {
 		tr := &Transport{cfg: Config{Level: func() uint8 { return uint8(at) }}}
 		for _, profile := range older {
 			sent := framing.Preface{Node: 2, Profile: profile}

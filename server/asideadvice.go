@@ -123,7 +123,7 @@ func freeName(view *catalog.View, name, label string) string {
 	const maxNameBytes = 63
 	for n, suffix := 2, "-"+label; ; n++ {
 		candidate := name[:min(len(name), maxNameBytes-len(suffix))] + suffix
-		if _, taken := view.NameHolder(candidate); !taken {
+		if _, taken := view.NameOwner(candidate); !taken {
 			return candidate
 		}
 		suffix = fmt.Sprintf("-%s-%d", label, n)

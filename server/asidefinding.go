@@ -89,7 +89,7 @@ func (r asideReport) findings(items []ops.Aside, listErr error) []protocol.Findi
 	text := phrase.Join(parts, "; ")
 	text.Short = phrase.Join(headline, "; ").Short
 
-	isLastCopy := len(groups) > 0 && kept.CompareStandings(groups[0].Standing, ops.StandingNoReplica) <= 0
+	isLastCopy := len(groups) > 0 && kept.CompareStatuses(groups[0].Status, ops.AsideNoReplica) <= 0
 	kind := findings.DataSetAside.FaultIf(isLastCopy || blocksRebuild)
 	return []protocol.Finding{emit.OnNode(self, kind, text, r.next(folders, groups, blocksRebuild))}
 }
@@ -118,7 +118,7 @@ func worstOfEach(folders []ops.Aside) []keptGroup {
 	for _, f := range folders {
 		for _, g := range f.Groups {
 			key := ops.AsideGroup{ID: g.ID, Keyspace: g.Keyspace}
-			if other, found := worst[key]; !found || kept.CompareStandings(g.Standing, other.Standing) < 0 {
+			if other, found := worst[key]; !found || kept.CompareStatuses(g.Status, other.Status) < 0 {
 				worst[key] = keptGroup{g, f.Path}
 			}
 		}
@@ -131,7 +131,7 @@ func worstOfEach(folders []ops.Aside) []keptGroup {
 	}
 	return slices.SortedFunc(maps.Values(worst), func(a, b keptGroup) int {
 		return cmp.Or(
-			kept.CompareStandings(a.Standing, b.Standing),
+			kept.CompareStatuses(a.Status, b.Status),
 			cmp.Compare(rank(a), rank(b)),
 			cmp.Compare(a.ID, b.ID),
 			cmp.Compare(a.Keyspace, b.Keyspace),

@@ -21,15 +21,15 @@ func asideFolder(number int, groups ...ops.AsideGroup) ops.Aside {
 func TestFindingAboutDataThatIsSetAside(t *testing.T) {
 	view := &catalog.View{Identity: catalog.Identity{NodeID: 2}}
 	view.Names = []catalog.Keyspace{{Name: "taken-aside-2-1", Group: 9}}
-	one := func(name string, standing ops.Standing) []ops.Aside {
-		return []ops.Aside{asideFolder(1, ops.AsideGroup{ID: 5, Keyspace: name, Standing: standing})}
+	one := func(name string, status ops.AsideStatus) []ops.Aside {
+		return []ops.Aside{asideFolder(1, ops.AsideGroup{ID: 5, Keyspace: name, Status: status})}
 	}
 	var tenants []ops.AsideGroup
 	for id := range flotilla.GroupID(1000) {
 		name := fmt.Sprint("tenant-", id)
-		tenants = append(tenants, ops.AsideGroup{ID: id, Keyspace: name, Standing: ops.StandingContinued})
+		tenants = append(tenants, ops.AsideGroup{ID: id, Keyspace: name, Status: ops.AsideContinued})
 	}
-	lost := ops.AsideGroup{ID: 1001, Keyspace: "lost", Standing: ops.StandingNoReplica}
+	lost := ops.AsideGroup{ID: 1001, Keyspace: "lost", Status: ops.AsideNoReplica}
 	longName := strings.Repeat("x", 63)
 
 	for name, c := range map[string]struct {
@@ -39,22 +39,22 @@ func TestFindingAboutDataThatIsSetAside(t *testing.T) {
 		level, text, next string
 	}{
 		"a rejoin": {
-			items: one("shop", ops.StandingContinued), level: "warning",
+			items: one("shop", ops.AsideContinued), level: "warning",
 			text: "node 2 has set 1.0 GiB aside in folder aside/1; " +
 				"the cluster knows of no lost write of keyspace shop, but cannot rule one out",
 			next: "`flotilla aside save aside/1 aside-2-1.snap --node 2` and " +
 				"`flotilla keyspace restore shop --from aside-2-1.snap --as shop-aside-2-1`",
 		},
 		"a recovery": {
-			items: one("shop", ops.StandingReplaced), level: "warning",
+			items: one("shop", ops.AsideReplaced), level: "warning",
 			text: "may lack writes of keyspace shop",
 		},
 		"an unknown keyspace": {
-			items: one("shop", ops.StandingUnknown), level: "fault",
+			items: one("shop", ops.AsideUnknown), level: "fault",
 			text: "has never known keyspace shop",
 		},
 		"a rebuild without space": {
-			items: one("shop", ops.StandingContinued), rebuilding: true, level: "fault",
+			items: one("shop", ops.AsideContinued), rebuilding: true, level: "fault",
 			text: "its rebuild may not finish", next: "enlarge the disk",
 		},
 		"many tenants": {
@@ -65,12 +65,12 @@ func TestFindingAboutDataThatIsSetAside(t *testing.T) {
 			items: []ops.Aside{asideFolder(1, tenants...)}, level: "warning",
 			next: "with another --as, for tenant-1, tenant-2, tenant-3, tenant-4, tenant-5 and 994 more; ",
 		},
-		"a name that is taken": {items: one("taken", ops.StandingDeleted), level: "warning", next: "--as taken-aside-2-1-2`"},
+		"a name that is taken": {items: one("taken", ops.AsideDeleted), level: "warning", next: "--as taken-aside-2-1-2`"},
 		"a long name": {
-			items: one(longName, ops.StandingReplaced), level: "warning",
+			items: one(longName, ops.AsideReplaced), level: "warning",
 			next: "--as " + longName[:53] + "-aside-2-1`",
 		},
-		"an embedder's group": {items: one("", ops.StandingNoReplica), level: "fault", text: "of group 5", next: "--files`"},
+		"an embedder's group": {items: one("", ops.AsideNoReplica), level: "fault", text: "of group 5", next: "--files`"},
 		"an unread folder": {
 			items: []ops.Aside{{Path: "aside/1", Kind: ops.AsideFolder, Problem: "EIO"}}, level: "warning",
 			text: "may lack what is unread",
@@ -106,8 +106,8 @@ func TestAdviceDiscardsOnlyTheFolderThatItHasSaved(t *testing.T) {
 	for _, name := range []string{"", "shop", strings.Repeat("x", 63)} {
 		for _, node := range []wire.NodeID{2, wire.MaxNodeID} {
 			for _, rebuilding := range []bool{false, true} {
-				worst := ops.AsideGroup{ID: 5, Keyspace: name, Standing: ops.StandingNoReplica}
-				other := ops.AsideGroup{ID: 6, Keyspace: "other", Standing: ops.StandingContinued}
+				worst := ops.AsideGroup{ID: 5, Keyspace: name, Status: ops.AsideNoReplica}
+				other := ops.AsideGroup{ID: 6, Keyspace: "other", Status: ops.AsideContinued}
 				next := asideFinding(node, rebuilding, asideFolder(1, other), asideFolder(12, worst, other)).Next
 
 				check, rest, _ := strings.Cut(next, "the folder may go once")
@@ -126,7 +126,7 @@ func TestAdviceDiscardsOnlyTheFolderThatItHasSaved(t *testing.T) {
 }
 
 func TestAdviceDiscardsNoFolderThatIsUnread(t *testing.T) {
-	for _, groups := range [][]ops.AsideGroup{nil, {{ID: 5, Keyspace: "shop", Standing: ops.StandingContinued}}} {
+	for _, groups := range [][]ops.AsideGroup{nil, {{ID: 5, Keyspace: "shop", Status: ops.AsideContinued}}} {
 		folder := asideFolder(1, groups...)
 		folder.Problem = "EIO"
 		next := asideFinding(2, true, folder).Next
@@ -139,9 +139,9 @@ func TestAdviceDiscardsNoFolderThatIsUnread(t *testing.T) {
 // A keyspace also has the standing "replaced" after `keyspace set-aside`.
 func TestHeadlineAboutAFolderIsShortAndBlamesNothing(t *testing.T) {
 	folder := asideFolder(1,
-		ops.AsideGroup{ID: 5, Keyspace: "shop", Standing: ops.StandingReplaced},
-		ops.AsideGroup{ID: 6, Keyspace: "billing", Standing: ops.StandingContinued},
-		ops.AsideGroup{ID: 1, Standing: ops.StandingContinued},
+		ops.AsideGroup{ID: 5, Keyspace: "shop", Status: ops.AsideReplaced},
+		ops.AsideGroup{ID: 6, Keyspace: "billing", Status: ops.AsideContinued},
+		ops.AsideGroup{ID: 1, Status: ops.AsideContinued},
 	)
 	found := []protocol.Finding{asideFinding(2, false, folder), asideFinding(3, false, folder)}
 	if text := found[0].Text; !strings.Contains(text, "billing") || strings.Contains(text, "recovery") {

@@ -241,11 +241,11 @@ func (s *Server) auditFindings(self wire.NodeID) []protocol.Finding {
 		}
 	}
 
-	// If the node has no audit log, warn about the keyspaces whose settings (Wishes) ask for their
+	// If the node has no audit log, warn about the keyspaces whose settings ask for their
 	// writes to be audited.
 	var asking []string
 	for g := range s.view().Live() {
-		if s.cfg.Audit == nil && g.Wishes.AuditWrites {
+		if s.cfg.Audit == nil && g.Settings.AuditWrites {
 			asking = append(asking, g.Name)
 		}
 	}

@@ -50,7 +50,7 @@ func gaugeOver(t *testing.T, host Host, find func() []protocol.Finding) (wantSer
 	registry := prometheus.NewPedanticRegistry()
 	s := Over(host, Config{Registerer: registry, Findings: find})
 	t.Cleanup(func() { orFatal(t, s.Close(context.Background())) })
-	view := &catalog.View{Upgraded: true, Finalized: level.Floor}
+	view := &catalog.View{Upgraded: true, Finalized: level.MinServing}
 	s.view = func() *catalog.View { return view }
 
 	return func(want map[string]int) {

@@ -71,28 +71,28 @@ func (s *Server) checkTakesRequests() error {
 	if !isNode || wire.CodeOf(err) != wire.CodeNoLeader {
 		return err
 	}
-	if refusal := inside.Host(n.host).FloorErr(); refusal != nil || n.host.Provisional() {
+	if refusal := inside.Host(n.host).MinLevelErr(); refusal != nil || n.host.Provisional() {
 		return refusal
 	}
 	return err
 }
 
-// admittedBelowFloor lists what `flotilla cluster recover` asks for until it has given up the lost
-// nodes. The cluster then rises to the floor, and the command repeats its other requests until it
-// has. So only these operations can meet a lower level.
-var admittedBelowFloor = []*ops.Op{
+// admittedBelowMinLevel lists what `flotilla cluster recover` asks for until it has given up the
+// lost nodes. The cluster then rises to the floor, and the command repeats its other requests until
+// it has. So only these operations can meet a lower level.
+var admittedBelowMinLevel = []*ops.Op{
 	ops.PlanRecovery.Op, ops.Recover.Op, ops.PlanGroups.Op,
 	ops.ReviewBackup.Op, ops.ReviewBackupAt.Op, ops.ShowHeartbeat.Op, ops.ShowUpgrade.Op,
 	ops.BackupSettings,
 }
 
-// isAdmittedBelowFloor reports whether q is one of admittedBelowFloor, or asks for the catalog,
-// which the plan of a recovery compares with that of the backup.
-func isAdmittedBelowFloor(q *protocol.Request) bool {
+// isAdmittedBelowMinLevel reports whether q is one of admittedBelowMinLevel, or asks for the
+// catalog, which the plan of a recovery compares with that of the backup.
+func isAdmittedBelowMinLevel(q *protocol.Request) bool {
 	if q.Kind == protocol.KindExport {
 		return q.Group == ops.NewestReachableCatalog
 	}
-	return slices.Contains(admittedBelowFloor, q.Op())
+	return slices.Contains(admittedBelowMinLevel, q.Op())
 }
 
 // checkAdmits returns nil if the node answers q, and otherwise the reason why not.
@@ -110,8 +110,8 @@ func (s *Server) checkAdmits(q *protocol.Request) *wire.Error {
 		return nil
 	}
 	// A client asks for the routes when it connects, whatever it wants.
-	isForRecovery := q.Kind == protocol.KindRoutes || isAdmittedBelowFloor(q)
-	if n, isNode := s.host.(node); isNode && isForRecovery && inside.Host(n.host).RecoversBelowFloor() {
+	isForRecovery := q.Kind == protocol.KindRoutes || isAdmittedBelowMinLevel(q)
+	if n, isNode := s.host.(node); isNode && isForRecovery && inside.Host(n.host).RecoversBelowMinLevel() {
 		return nil
 	}
 	return why

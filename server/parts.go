@@ -116,7 +116,7 @@ func reviewWithoutBackup(_ context.Context, t *task, _ ops.KeyspaceRequest) (rev
 }
 
 // heartbeatWithoutBackup is like reviewWithoutBackup, for ops.ShowHeartbeat.
-func heartbeatWithoutBackup(_ context.Context, t *task, _ ops.BackupPlace) (beat ops.Heartbeat, _ error) {
+func heartbeatWithoutBackup(_ context.Context, t *task, _ ops.BackupLocation) (beat ops.Heartbeat, _ error) {
 	if _, err := t.backup(); err != nil {
 		beat.Error = err.Error()
 	}

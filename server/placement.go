@@ -23,8 +23,8 @@ import (
 // merges the findings of all nodes. The texts do not say which node has found them. So all nodes
 // produce the same text for a problem, and the survey shows it only once.
 //
-// v.Wishes() are the cluster's settings. A node "takes replicas" if it is eligible for them, which
-// a drained or removed node is not.
+// v.ClusterSettings() are the cluster's settings. A node "takes replicas" if it is eligible for
+// them, which a drained or removed node is not.
 func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.Finding) {
 	warn := func(kind *findings.Kind, text phrase.Phrase, next phrase.Step) {
 		list = append(list, emit.Finding(kind, text, next))
@@ -34,7 +34,7 @@ func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.
 	}
 	list = append(unmetFindings(v, conditions), zoneFindings(v)...)
 
-	if nodes := v.Wishes().Maintenance; len(nodes) > 0 {
+	if nodes := v.ClusterSettings().Maintenance; len(nodes) > 0 {
 		warn(
 			findings.Maintenance,
 			phrase.Of("in maintenance, and not replaced if down: %s", phrase.Nodes(nodes)),
@@ -43,7 +43,7 @@ func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.
 	}
 
 	list = append(list, redundancyFindings(v)...)
-	if v.Wishes().ReplaceAfter == catalog.Never {
+	if v.ClusterSettings().ReplaceAfter == catalog.Never {
 		warn(findings.ReplacementOff, phrase.Words("the replicas of a dead node are not replaced"),
 			phrase.Next("turn_on", "turn that on with `flotilla cluster set replace-after 15m`"))
 	}
@@ -157,7 +157,7 @@ func redundancyFindings(v *catalog.View) (list []protocol.Finding) {
 	three := phrase.Next("three_voters", "run at least three nodes that are not drained, and set replication to 3")
 	if slices.ContainsFunc(slices.Concat(single, pairs), func(id wire.GroupID) bool {
 		g, _ := v.PeekGroup(id)
-		return g.PlainName != "" && g.Wishes.Replication != 0
+		return g.PlainName != "" && g.Settings.Replication != 0
 	}) {
 		three = phrase.Next("three_voters_named", "run at least three nodes that are not drained, and set replication to 3; "+
 			"a named group has its own number, which the program sets in GroupSpec.Replicas")

@@ -23,7 +23,7 @@ import (
 
 // groupRecovery returns the recovery.Groups with which this node plans and directs the recovery of
 // data groups that have lost their quorum. It compares them with the backup at place.
-func (t *task) groupRecovery(place ops.BackupPlace) recovery.Groups {
+func (t *task) groupRecovery(place ops.BackupLocation) recovery.Groups {
 	groups := recovery.Groups{At: t.host()}
 	// While the node starts, it is not known whether there is a backup, so both functions fail.
 	backup, starting := t.backup()
@@ -36,15 +36,15 @@ func (t *task) groupRecovery(place ops.BackupPlace) recovery.Groups {
 		}
 		return backup.Compare(ctx, place, remains)
 	}
-	groups.PrepareBackup = func(ctx context.Context, id wire.GroupID, keptUpTo wire.Index) (newLife bool, _ error) {
+	groups.PrepareBackup = func(ctx context.Context, id wire.GroupID, keptUpTo wire.Index) (newTimeline bool, _ error) {
 		if starting != nil {
 			return false, starting
 		}
 		// The cluster's own location comes first. If that begins no new life, the backup must still
 		// do so unless the operator has named that same location.
-		newLife, err := backup.PrepareRecovery(ctx, ops.BackupPlace{}, id, keptUpTo)
-		if newLife || err != nil || !place.IsNamed() {
-			return newLife, err
+		newTimeline, err := backup.PrepareRecovery(ctx, ops.BackupLocation{}, id, keptUpTo)
+		if newTimeline || err != nil || !place.IsNamed() {
+			return newTimeline, err
 		}
 		return backup.PrepareRecovery(ctx, place, id, keptUpTo)
 	}
@@ -127,7 +127,7 @@ func recoverGroup(ctx context.Context, t *task, q ops.LostGroup) (ops.GroupRecov
 	if err := t.catchUp(ctx); err != nil {
 		return ops.GroupRecovery{}, err
 	}
-	plan, err := t.groupRecovery(ops.BackupPlace{}).PlanOne(ctx, q.Group)
+	plan, err := t.groupRecovery(ops.BackupLocation{}).PlanOne(ctx, q.Group)
 	switch {
 	case err != nil, plan.Done:
 		// Planning has failed, or there is nothing left to recover.

@@ -391,12 +391,12 @@ func (f *nodeFindings) addCertificate(expiry pki.Expiry, now time.Time) {
 // upgradeFindings returns a reminder to finalize the upgrade if the cluster's level, at, is below
 // the highest that this program knows. The text names no node, so that a survey lists it only once.
 // While the node is below the floor, it reports that obstacle instead.
-func upgradeFindings(v *catalog.View, floor *flotilla.FloorObstacle) []protocol.Finding {
-	if floor != nil {
+func upgradeFindings(v *catalog.View, minLevel *flotilla.FloorObstacle) []protocol.Finding {
+	if minLevel != nil {
 		return []protocol.Finding{emit.Finding(findings.UpgradeBlocked,
 			phrase.Of("nodes of flotilla %s serve no client until the cluster has upgrade level %d, and %s",
-				level.Top.Release(), level.Floor, floor.Why),
-			phrase.Next("reach_floor", floor.Next))}
+				level.Top.Release(), level.MinServing, minLevel.Why),
+			phrase.Next("reach_floor", minLevel.Next))}
 	}
 	finalize := phrase.Next("finalize",
 		"once all nodes are upgraded and none is to go back, run `"+level.FinalizeCommand+"`")

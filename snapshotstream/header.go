@@ -29,7 +29,7 @@ const (
 )
 
 // formatWithMachine is the version of the format whose header has a MachineVersion.
-var formatWithMachine = uint32(level.Floor.Format("snapshot"))
+var formatWithMachine = uint32(level.MinServing.Format("snapshot"))
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 

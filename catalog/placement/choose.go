@@ -30,9 +30,9 @@ func (c Conditions) NewChooser(v *catalog.View) *Chooser {
 }
 
 // Fits reports whether c can still be used with the catalog v: the nodes and the cluster's settings
-// (Wishes) are the same as when c was made.
+// are the same as when c was made.
 func (c *Chooser) Fits(v *catalog.View) bool {
-	return slices.Equal(v.Topology.Nodes, c.p.v.Topology.Nodes) && v.Wishes().Equal(c.p.v.Wishes())
+	return slices.Equal(v.Topology.Nodes, c.p.v.Topology.Nodes) && v.ClusterSettings().Equal(c.p.v.ClusterSettings())
 }
 
 // Conditions returns the conditions under which c chooses.
@@ -45,7 +45,7 @@ func (c *Chooser) Next(kind string) catalog.CreateGroup { return c.NextOfSize(ki
 
 // NextOfSize is like Next, for a group that has its own replication. 0 stands for the cluster's.
 func (c *Chooser) NextOfSize(kind string, replication uint64) catalog.CreateGroup {
-	g := c.p.newPlannedGroup(&catalog.Group{Wishes: catalog.Wishes{Replication: replication}})
+	g := c.p.newPlannedGroup(&catalog.Group{Settings: catalog.GroupSettings{Replication: replication}})
 	g.voters = c.p.chooseVoters(&g)
 	if s := c.p.bestLeader(&g); s != nil {
 		g.leader = s.id

@@ -24,7 +24,7 @@ import (
 //     groups are then replaced by new replicas on other nodes.
 //
 // Steps 2 and 3 have no effect on a node that an operator has put into maintenance. Those nodes are
-// listed in the cluster's settings, which the catalog calls Wishes.
+// listed in the cluster's settings.
 type Conditions struct {
 	// Down are the nodes that the planning node is not connected to. Full are the nodes without
 	// disk space for another replica. Both keep their replicas, and get more only if a group needs
@@ -101,7 +101,7 @@ func (c Conditions) Held(v *catalog.View) []wire.NodeID {
 			wanted[n] = true
 		}
 		// A learner that was placed by hand is never replaced, so its node would count forever.
-		if g.Wishes.ReadReplicas > 0 {
+		if g.Settings.ReadReplicas > 0 {
 			for _, n := range g.Learners {
 				wanted[n] = true
 			}
@@ -112,7 +112,7 @@ func (c Conditions) Held(v *catalog.View) []wire.NodeID {
 	// hold replicas, and not in maintenance. The first case applies if they are at least a third of
 	// the eligible nodes.
 	missing := filter(c.Down, func(n wire.NodeID) bool {
-		return wanted[n] && nodes.eligible(n) && !slices.Contains(v.Wishes().Maintenance, n)
+		return wanted[n] && nodes.eligible(n) && !slices.Contains(v.ClusterSettings().Maintenance, n)
 	})
 	if len(missing) >= 2 && 3*len(missing) >= nodes.countEligible() {
 		return missing
@@ -145,7 +145,7 @@ func (c Conditions) dead(v *catalog.View) []wire.NodeID {
 	if len(c.Overdue) == 0 {
 		return nil
 	}
-	exempt := slices.Concat(c.Held(v), v.Wishes().Maintenance)
+	exempt := slices.Concat(c.Held(v), v.ClusterSettings().Maintenance)
 	return filter(c.Overdue, func(n wire.NodeID) bool { return !slices.Contains(exempt, n) })
 }
 
@@ -153,5 +153,5 @@ func (c Conditions) dead(v *catalog.View) []wire.NodeID {
 // group, so a vote moves without a copy, and there is no reason to exempt the Held nodes.
 func (c Conditions) absent(v *catalog.View, n wire.NodeID) bool {
 	return (slices.Contains(c.Absent, n) || slices.Contains(c.Overdue, n)) &&
-		!slices.Contains(v.Wishes().Maintenance, n)
+		!slices.Contains(v.ClusterSettings().Maintenance, n)
 }

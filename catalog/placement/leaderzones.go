@@ -17,10 +17,10 @@ import (
 
 // leaderZonesOf returns the zones in which the data group g should be led, or none for anywhere.
 func leaderZonesOf(v *catalog.View, g *catalog.Group) []string {
-	if len(g.Wishes.LeaderZones) > 0 {
-		return g.Wishes.LeaderZones
+	if len(g.Settings.LeaderZones) > 0 {
+		return g.Settings.LeaderZones
 	}
-	return v.Wishes().LeaderZones
+	return v.ClusterSettings().LeaderZones
 }
 
 // StandIns returns the voters in g's leader zones to which leader should hand over while the

@@ -221,7 +221,7 @@ func (p *planner) chooseVoters(g *plannedGroup) []wire.NodeID {
 // Their number is the group's setting ReadReplicas. If that is 0, the learners that were placed by
 // hand stay.
 func (p *planner) readReplicas(g *plannedGroup, voters []wire.NodeID) []wire.NodeID {
-	want := int(g.Wishes.ReadReplicas)
+	want := int(g.Settings.ReadReplicas)
 	// Keep the present learners where possible. One on a dead node is replaced only if a number is
 	// configured.
 	learners := filter(g.learners, func(n wire.NodeID) bool {

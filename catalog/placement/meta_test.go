@@ -22,7 +22,7 @@ func TestGroupZeroIsSizedByLiveNodes(t *testing.T) {
 	} {
 		v := zonedCluster(3, c.zones, 12)
 		meta := &v.Groups[0]
-		meta.Wishes.Maintenance = c.maintenance
+		meta.Settings.Maintenance = c.maintenance
 		converge(t, v, placement.Conditions{})
 		before := meta.Voters
 		converge(t, v, placement.Conditions{Down: c.absent})

@@ -121,7 +121,7 @@ func newNodeTable(v *catalog.View, c Conditions) nodeTable {
 
 	// The cluster's setting CountOnly turns off balancing by load. The earlier shifts are then
 	// ignored, so the numbers are evened out again.
-	if !v.Wishes().CountOnly {
+	if !v.ClusterSettings().CountOnly {
 		r.setShifts(c.Shifts)
 	}
 	return r

@@ -145,7 +145,7 @@ type plannedGroup struct {
 	// that this plan changes the group.
 	moving, changed bool
 	// isGroup0 is true for group 0. targetVoters is how many voters the group should have.
-	// leaderZones are the zones in which its leader should be, from the group's settings (Wishes)
+	// leaderZones are the zones in which its leader should be, from the group's settings
 	// or else from the cluster's.
 	isGroup0     bool
 	targetVoters int

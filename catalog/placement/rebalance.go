@@ -100,9 +100,9 @@ type Relief struct {
 // other nodes is temporary then, and a move uses up a group's redundancy.
 func (c Conditions) Relieve(v *catalog.View) Relief {
 	r := Relief{from: v}
-	// Wishes are the cluster's settings. With CountOnly, the operator has turned off all moves for
-	// work and bytes.
-	countOnly := v.Wishes().CountOnly
+	// ClusterSettings are the cluster's settings. With CountOnly, the operator has turned off all
+	// moves for work and bytes.
+	countOnly := v.ClusterSettings().CountOnly
 	if !countOnly {
 		r.shifts = c.Shifts
 	}
@@ -227,7 +227,7 @@ func (g *plannedGroup) hasMovableReplicaOn(n wire.NodeID) bool {
 	if slices.Contains(g.voters, n) {
 		return true
 	}
-	return g.Wishes.ReadReplicas > 0 && slices.Contains(g.learners, n)
+	return g.Settings.ReadReplicas > 0 && slices.Contains(g.learners, n)
 }
 
 // betterToShed reports whether it is better to move a group of the size candidate than one of the
@@ -367,7 +367,7 @@ func (p *planner) keepsBalance(m measure, g *plannedGroup, from, to *plannedNode
 	weight := m.of(g.Weight)
 	low := from.load[m] - weight // the source's load after the move
 	high := to.load[m] + weight  // the target's load after the move
-	if weight == 0 || p.v.Wishes().CountOnly || high <= from.load[m] {
+	if weight == 0 || p.v.ClusterSettings().CountOnly || high <= from.load[m] {
 		return true
 	}
 	for i := range p.nodeTable {

@@ -25,7 +25,7 @@ func TestWhatIsNotWorthAMove(t *testing.T) {
 		},
 		"balancing by count": func(m *loadSim) {
 			m.loadNode1(6000)
-			m.v.Groups[0].Wishes.CountOnly = true
+			m.v.Groups[0].Settings.CountOnly = true
 		},
 		"one group has nearly all": func(m *loadSim) {
 			m.loadNode1(60)
@@ -67,9 +67,9 @@ func TestNoiseMovesNothing(t *testing.T) {
 func TestMovesThatFailLeaveNoShifts(t *testing.T) {
 	m := newLoadSim(t, zonedCluster(3, "-----", 100))
 	m.loadNode1(6000)
-	m.v.Groups[0].Wishes.CountOnly = true
+	m.v.Groups[0].Settings.CountOnly = true
 	m.rounds(5)
-	m.v.Groups[0].Wishes.CountOnly = false
+	m.v.Groups[0].Settings.CountOnly = false
 	rebalancing := m.conditions.Relieve(m.v)
 	if shifts := rebalancing.Shifts(m.v); len(rebalancing.Commands) == 0 || len(shifts) > 0 {
 		t.Errorf("%d commands that were never proposed have left %v", len(rebalancing.Commands), shifts)
@@ -109,7 +109,7 @@ func TestSmallGroupsAreShedAndComeBack(t *testing.T) {
 
 func TestLeadersStayInTheirZones(t *testing.T) {
 	v := zonedCluster(3, "aabbcc", 40)
-	v.Groups[0].Wishes.LeaderZones = []string{"a"}
+	v.Groups[0].Settings.LeaderZones = []string{"a"}
 	m := newLoadSim(t, v)
 	m.loadNode1(6000)
 	m.rounds(20)
@@ -170,7 +170,7 @@ func TestAFillingDiskSheds(t *testing.T) {
 
 func TestAFillingDiskShedsReadReplicas(t *testing.T) {
 	v := zonedCluster(3, "-----", 1)
-	v.Groups[1].Wishes.ReadReplicas = 1
+	v.Groups[1].Settings.ReadReplicas = 1
 	m := newLoadSim(t, v)
 	m.weights[1], m.disks[4] = placement.Weight{Bytes: gib}, 3*gib
 	m.rounds(3)
@@ -225,7 +225,7 @@ func TestRandomLoads(t *testing.T) {
 		for g := range m.v.Live() {
 			if err := checkSettings(m.v, g); err != nil {
 				t.Fatalf("seed %d: group %d on %v + %v by %d with %+v: %v",
-					seed, g.ID, g.Voters, g.Learners, g.Leader, g.Wishes, err)
+					seed, g.ID, g.Voters, g.Learners, g.Leader, g.Settings, err)
 			}
 		}
 		moves += len(m.moved)
@@ -244,10 +244,10 @@ func randomLoadSim(t *testing.T, r *rand.Rand, zoneCount int) *loadSim {
 	v := zonedCluster(1+r.Uint64N(4), string(zones), 1+r.IntN(40))
 	for i := range v.Groups {
 		if r.IntN(8) == 0 {
-			v.Groups[i].Wishes.LeaderZones = []string{"a"}
+			v.Groups[i].Settings.LeaderZones = []string{"a"}
 		}
 		if i > 0 && r.IntN(8) == 0 {
-			v.Groups[i].Wishes.ReadReplicas = 1
+			v.Groups[i].Settings.ReadReplicas = 1
 		}
 	}
 

@@ -10,7 +10,7 @@ import (
 
 // Unmet lists the groups whose placement falls short, for the cluster's status. Such a group would
 // not survive the loss of a zone, or cannot be placed as its settings ask. A zone is a set of nodes
-// that may fail together. The settings of a group or of the cluster are called Wishes in the
+// that may fail together. The settings of a group or of the cluster are called GroupSettings in the
 // catalog. Each list of groups is sorted by id.
 type Unmet struct {
 	// AtRisk lists, for each zone, the groups that would lose their majority if the zone failed. It
@@ -46,11 +46,11 @@ func (c Conditions) Unmet(v *catalog.View) (u Unmet) {
 		g := &p.data[i]
 		// Too few voters are reported only if an operator has set their number, for the group or
 		// for the cluster. A Replication of 0 means that it is not set.
-		configured := g.Wishes.Replication > 0 || v.Wishes().Replication > 0
+		configured := g.Settings.Replication > 0 || v.ClusterSettings().Replication > 0
 		if configured && g.targetVoters < int(v.ReplicationOf(g.Group)) {
 			u.Voters = append(u.Voters, g.ID)
 		}
-		if n := int(g.Wishes.ReadReplicas); n > 0 && g.targetVoters+n > len(up) {
+		if n := int(g.Settings.ReadReplicas); n > 0 && g.targetVoters+n > len(up) {
 			u.ReadReplicas = append(u.ReadReplicas, g.ID)
 		}
 		if len(g.leaderZones) > 0 &&

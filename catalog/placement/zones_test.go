@@ -125,7 +125,7 @@ func TestRandomZonesAndSettings(t *testing.T) {
 
 		v := zonedCluster(1+r.Uint64N(5), string(zones), r.IntN(12))
 		for i := range v.Groups {
-			w := &v.Groups[i].Wishes
+			w := &v.Groups[i].Settings
 			if r.IntN(3) == 0 {
 				w.Replication = 1 + r.Uint64N(5)
 			}
@@ -154,23 +154,23 @@ func TestRandomZonesAndSettings(t *testing.T) {
 		for g := range v.Live() {
 			if err := checkSettings(v, g); err != nil {
 				t.Fatalf("seed %d, zones %s: group %d on %v + %v by %d with %+v: %v",
-					seed, zones, g.ID, g.Voters, g.Learners, g.Leader, g.Wishes, err)
+					seed, zones, g.ID, g.Voters, g.Learners, g.Leader, g.Settings, err)
 			}
 		}
 	}
 }
 
 func checkSettings(v *catalog.View, g *catalog.Group) error {
-	nodes, leaderZones := len(v.Topology.Nodes), g.Wishes.LeaderZones
+	nodes, leaderZones := len(v.Topology.Nodes), g.Settings.LeaderZones
 	if len(leaderZones) == 0 {
-		leaderZones = v.Wishes().LeaderZones
+		leaderZones = v.ClusterSettings().LeaderZones
 	}
 	mayLead := func(n wire.NodeID) bool { return slices.Contains(leaderZones, zoneOf(v, n)) }
 	switch voters := min(int(v.ReplicationOf(g)), nodes); {
 	case maxInOneZone(v, g.Voters) != bestSpread(v, len(g.Voters)):
 		return fmt.Errorf("one zone need have only %d voters", bestSpread(v, len(g.Voters)))
 	case g.ID == wire.MetadataGroup:
-	case len(g.Voters) != voters || len(g.Learners) != min(int(g.Wishes.ReadReplicas), nodes-voters):
+	case len(g.Voters) != voters || len(g.Learners) != min(int(g.Settings.ReadReplicas), nodes-voters):
 		return fmt.Errorf("it is to have %d voters", voters)
 	case slices.ContainsFunc(eligible(v), mayLead) && !mayLead(g.Leader):
 		return fmt.Errorf("it is to be led in %v", leaderZones)
@@ -216,7 +216,7 @@ func TestWhichDeadNodesAreReplaced(t *testing.T) {
 		{"the only node of its zone", "abbcc", ids{1}, ids{1}, nil, ids{1}},
 	} {
 		v := zonedCluster(3, c.zones, 30)
-		v.Groups[0].Wishes.Maintenance = c.maintenance
+		v.Groups[0].Settings.Maintenance = c.maintenance
 		converge(t, v, placement.Conditions{})
 		for i := range v.Groups[1:] { // a group without a majority cannot move
 			g := &v.Groups[1+i]
@@ -255,7 +255,7 @@ func TestNodeWithOnlyReadReplicasSharesAnOutage(t *testing.T) {
 		g := &v.Groups[1]
 		*g = group(g.ID, 3, ids{1, 3, 5}, 2)
 		g.Kind, g.Name = catalog.KeyspaceKind, "k"
-		g.Wishes.ReadReplicas = c.readReplicas
+		g.Settings.ReadReplicas = c.readReplicas
 
 		outage := placement.Conditions{Down: ids{1, 2}, Overdue: ids{1, 2}}
 		held := outage.Held(v)
@@ -308,7 +308,7 @@ func TestGroupsThatHaveLostTheirOnlyDiskBlockNoOthers(t *testing.T) {
 	v := zonedCluster(3, "-----", 40)
 	for id := wire.GroupID(1); id <= 10; id++ {
 		v.Groups[id] = group(id, 1, ids{1})
-		v.Groups[id].Wishes.Replication, v.Groups[id].Lost = 1, ids{1}
+		v.Groups[id].Settings.Replication, v.Groups[id].Lost = 1, ids{1}
 	}
 	converge(t, v, placement.Conditions{Down: ids{5}, Overdue: ids{5}})
 	if votesOn(v, 5) > 0 {
@@ -318,7 +318,7 @@ func TestGroupsThatHaveLostTheirOnlyDiskBlockNoOthers(t *testing.T) {
 
 func TestShrinkingKeepsTheVotersThatWork(t *testing.T) {
 	v := zonedCluster(5, "aabbc", 10)
-	v.Groups[0].Wishes.Replication = 3
+	v.Groups[0].Settings.Replication = 3
 	converge(t, v, placement.Conditions{Down: ids{5}})
 	if votesOn(v, 5) > 1 {
 		t.Errorf("the node that is down is one of three voters in %d groups", votesOn(v, 5)-1)

@@ -100,7 +100,7 @@ func equalsStored(given, stored catalog.Standby) bool {
 	}
 	// Compare the remaining fields. The addresses have just been compared, and a file cannot give
 	// Life, which identifies the source's history.
-	given.Of, given.Life = stored.Of, stored.Life
+	given.Of, given.HistoryHash = stored.Of, stored.HistoryHash
 	return given.Equal(stored)
 }
 
@@ -162,7 +162,7 @@ func (p *Plan) declareStandby(check *checker, comparison ops.StandbyPlan, d *ops
 	// comparison.Update lists the copies whose settings or access differ from the source's. If the
 	// plan accepts a rebuilt or restored source, they take over its access rules, so tell the
 	// operator.
-	acceptsRebuiltSource := was.Life != 0 && was.Life != comparison.Declared.Life
+	acceptsRebuiltSource := was.HistoryHash != 0 && was.HistoryHash != comparison.Declared.HistoryHash
 	if acceptsRebuiltSource && len(comparison.Update) > 0 {
 		p.Rights = append(
 			p.Rights,

@@ -209,7 +209,7 @@ func (b *besideStep) checkRefusal(h *heldReader) error {
 	// Until the step is shipped, the backup may really lack a part of it. A verification waits for
 	// that. The other readers ask for keyspaces that the step may have ended.
 	isVerification := h.reader == verifyAll || h.reader == verifyLatest
-	if w.isSaved() && w.life == h.query.source.Life && (isVerification || h.late && h.ofAll) {
+	if w.isSaved() && w.timeline == h.query.source.Timeline && (isVerification || h.late && h.ofAll) {
 		return fmt.Errorf("it refuses a whole backup: %w", h.got.err)
 	}
 	return nil

@@ -26,7 +26,7 @@ const firstMaintenance = 5*time.Minute + 20*time.Second
 
 // A change of the backup's settings begins the schedule of its maintenance anew. With about this
 // retention, the audit then comes at once, and the next sorting within earlySorting. So the newest
-// objects are sorted and not audited, as they are for most of a cluster's life.
+// objects are sorted and not audited, as they are for most of a cluster's timeline.
 const (
 	shortKeep    = 102 * time.Minute
 	earlySorting = 45 * time.Second
@@ -40,7 +40,7 @@ type bucketModel struct {
 	tried map[string]int
 	// objects has the content of each object that the bucket had after some step, by its key.
 	objects map[string][]byte
-	// purged has the groups that were purged from any life.
+	// purged has the groups that were purged from any timeline.
 	purged []flotilla.GroupID
 	// restoredTLS is the certificate for the readers that restore the whole cluster.
 	restoredTLS *pki.Source
@@ -75,18 +75,18 @@ var bucketSteps = []crossingStep{
 		time.Sleep(2 * shipRound) // the audit precedes the writes of the checks
 	}},
 	{"purge", nil, onTenant(40, func(w *crossing, k *tenant) bool {
-		return w.backupRuns() && !k.exists() && w.lastKeyspaceOf(k).heldIn == w.life
+		return w.backupRuns() && !k.exists() && w.lastKeyspaceOf(k).heldIn == w.timeline
 	}), (*crossing).purge},
-	{"backup settle", rows(ops.ShowLacking.Op, ops.SettleLacking.Op), onCluster(1, (*crossing).isSaved), (*crossing).settle},
+	{"backup settle", rows(ops.ShowMissingWrites.Op, ops.SettleMissingWrites.Op), onCluster(1, (*crossing).isSaved), (*crossing).settle},
 }
 
-// settle ends the warning about the writes that only an earlier life of the backup has.
+// settle ends the warning about the writes that only an earlier timeline of the backup has.
 func (w *crossing) settle(*tenant) {
 	w.eventually(shipRound, func() error {
-		if err := errOf(ops.SettleLacking.Call(w.ctx(), w.operator(), ops.LackingRequest{})); err != nil {
+		if err := errOf(ops.SettleMissingWrites.Call(w.ctx(), w.operator(), ops.MissingWritesRequest{})); err != nil {
 			return err
 		}
-		left, err := ops.ShowLacking.Call(w.ctx(), w.operator(), ops.LackingRequest{})
+		left, err := ops.ShowMissingWrites.Call(w.ctx(), w.operator(), ops.MissingWritesRequest{})
 		if err == nil && len(left.Keyspaces) > 0 {
 			return fmt.Errorf("the writes that the cluster lacks are settled, and %+v are still listed", left.Keyspaces)
 		}
@@ -139,7 +139,7 @@ func (w *crossing) isSaved() bool { return w.isWell() && w.hasSavedCatalog() }
 
 // hasSavedCatalog reports whether the last check has found the catalog in a backup that runs.
 func (w *crossing) hasSavedCatalog() bool {
-	return w.backupRuns() && w.catalogs[len(w.catalogs)-1].savedIn == w.life
+	return w.backupRuns() && w.catalogs[len(w.catalogs)-1].savedIn == w.timeline
 }
 
 // beginWithReaders lets readers run beside all later steps. Some seeds begin with an inventory.

@@ -319,7 +319,7 @@ type seenCatalog struct {
 	// states are the newest that were seen, since a keyspace without a quorum does not tell
 	// its own.
 	states map[flotilla.GroupID]storedState
-	// savedIn is the life of the backup that has had time to save it, if any.
+	// savedIn is the timeline of the backup that has had time to save it, if any.
 	savedIn string
 }
 
@@ -409,7 +409,7 @@ func (c *content) compareHead(h state.Head) error {
 func (w *crossing) backupRuns() bool { return !w.backup.IsZero() && !w.bucketAway }
 
 func (w *crossing) backupSource() backup.Source {
-	s := backup.Source{URL: w.bucket, Life: w.life}
+	s := backup.Source{URL: w.bucket, Timeline: w.timeline}
 	if w.identity != "" {
 		s.IdentityFiles = []string{w.identity}
 	}
@@ -440,7 +440,7 @@ func (w *crossing) checkBackup() (mayPass error) {
 	}
 
 	due := filtered(w.tenants, func(k *tenant) bool {
-		return k.exists() && (w.isShipped(k) || k.heldIn == w.life)
+		return k.exists() && (w.isShipped(k) || k.heldIn == w.timeline)
 	})
 	if !w.backupRuns() || len(due) == 0 && !w.administrable() {
 		return nil
@@ -468,7 +468,7 @@ func (w *crossing) checkBackup() (mayPass error) {
 	if got, want := w.catalogValues(saved), w.catalogValues(w.view()); !reflect.DeepEqual(got, want) {
 		return fmt.Errorf("the newest catalog in the backup has %v, want %v", got, want)
 	}
-	w.catalogs[len(w.catalogs)-1].savedIn = w.life
+	w.catalogs[len(w.catalogs)-1].savedIn = w.timeline
 	w.noteStays()
 	return nil
 }
@@ -476,7 +476,7 @@ func (w *crossing) checkBackup() (mayPass error) {
 func (w *crossing) noteBackupSettings() {
 	view := w.view()
 	w.backup = view.Backup()
-	w.life = cmp.Or(view.Backup().Life, view.Identity.ClusterID.String())
+	w.timeline = cmp.Or(view.Backup().Timeline, view.Identity.ClusterID.String())
 }
 
 // catalogValues returns what a restore takes from a saved catalog.
@@ -494,7 +494,7 @@ func (w *crossing) catalogValues(v *catalog.View) (all []any) {
 }
 
 func (w *crossing) checkNewestMoment(r *backup.Reader, k *tenant) error {
-	current, held := w.isShipped(k), k.heldIn == w.life
+	current, held := w.isShipped(k), k.heldIn == w.timeline
 	s, err := r.Restore(w.ctx(), k.name, backup.Moment{})
 	if err != nil {
 		return err
@@ -516,7 +516,7 @@ func (w *crossing) checkNewestMoment(r *backup.Reader, k *tenant) error {
 	if !held || k.heldFrom == 0 {
 		k.heldFrom = s.Revision
 	}
-	k.held, k.heldIn, k.heldFence = s.Revision, w.life, got.head.Fenced()
+	k.held, k.heldIn, k.heldFence = s.Revision, w.timeline, got.head.Fenced()
 	k.heldAt = s.Time
 	return nil
 }

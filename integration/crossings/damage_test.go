@@ -57,15 +57,15 @@ func (w *crossing) rememberObjects() {
 	}
 }
 
-// kindOfObject returns the folder of an object below that of its life, and for the object of a
-// group also the first word of its name. It returns "" for an object of another life.
+// kindOfObject returns the folder of an object below that of its timeline, and for the object of a
+// group also the first word of its name. It returns "" for an object of another timeline.
 func (w *crossing) kindOfObject(key string) string {
 	parts := strings.Split(key, "/")
 	word, _, _ := strings.Cut(path.Base(key), "-")
 	switch {
-	case !strings.Contains(key, w.life):
+	case !strings.Contains(key, w.timeline):
 		return ""
-	case parts[0] != w.life:
+	case parts[0] != w.timeline:
 		return parts[0]
 	case parts[1] == "groups" && parts[2] == "0":
 		return "catalog"
@@ -105,11 +105,11 @@ func (d damage) String() string {
 // drawDamages draws the kind of each object first, so that the rare kinds are met too. Within a
 // kind it prefers the newest object, because the latest state needs few of the others.
 func (w *crossing) drawDamages(dice *rand.Rand) (all []damage) {
-	ofThisLife := func(key string) bool { return w.kindOfObject(key) != "" }
-	present := filtered(w.objectKeys(), ofThisLife)
+	ofThisTimeline := func(key string) bool { return w.kindOfObject(key) != "" }
+	present := filtered(w.objectKeys(), ofThisTimeline)
 	old := filtered(slices.Sorted(maps.Keys(w.objects)), func(key string) bool {
 		content, err := os.ReadFile(w.pathOf(key))
-		return ofThisLife(key) && (err != nil || !bytes.Equal(content, w.objects[key]))
+		return ofThisTimeline(key) && (err != nil || !bytes.Equal(content, w.objects[key]))
 	})
 	drawKey := func(keys []string) string {
 		byKind := map[string][]string{}
@@ -184,7 +184,7 @@ func (w *crossing) isUnrecorded(key string) bool {
 	keys := w.objectKeys()
 	if w.kindOfObject(key) != "packs" {
 		below := strings.SplitN(key, "/", 3)
-		return len(below) == 3 && slices.Contains(keys, w.life+"/intents/"+strings.ReplaceAll(below[2], "/", "."))
+		return len(below) == 3 && slices.Contains(keys, w.timeline+"/intents/"+strings.ReplaceAll(below[2], "/", "."))
 	}
 	// An audit replaces all objects of both kinds, so the oldest of them is not later than it.
 	audited := time.Now()
@@ -255,7 +255,7 @@ func (w *crossing) checkSnapshots() error {
 		if g.Name != "" {
 			continue
 		}
-		if saved, _ := os.ReadDir(w.pathOf(fmt.Sprintf("%s/groups/%d", w.life, g.ID))); len(saved) == 0 {
+		if saved, _ := os.ReadDir(w.pathOf(fmt.Sprintf("%s/groups/%d", w.timeline, g.ID))); len(saved) == 0 {
 			return fmt.Errorf("the backup gets no snapshot of group %d", g.ID)
 		}
 	}

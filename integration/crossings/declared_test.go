@@ -173,7 +173,9 @@ func (w *crossing) canFailOver() bool {
 
 // acceptsSource reports whether the declaration knows the other site as it is. A site that was
 // restored may need an operator's consent.
-func (w *crossing) acceptsSource() bool { return w.view().Standby().Life == w.other.view().Life() }
+func (w *crossing) acceptsSource() bool {
+	return w.view().Standby().HistoryHash == w.other.view().HistoryHash()
+}
 
 // noteDeclared takes into the model that the declaration has made a standby of a free name, or of a
 // keyspace that may be fenced.

@@ -115,7 +115,7 @@
 //
 // The checks after each step:
 //   - ledger_test.go: the keys that must be recoverable, and when one is given up
-//   - places_test.go: reading every place that may have a key
+//   - locations_test.go: reading every place that may have a key
 //   - checks_test.go: what must hold of every site
 //   - rights_test.go: the clients, and what each may do
 //   - pages_test.go: the same for metrics and the browser of keys

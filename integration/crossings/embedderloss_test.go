@@ -163,7 +163,7 @@ func (w *crossing) accountOwnGroup(g *ownGroup, commands []string, left remains,
 	}
 
 	entry, _ := w.view().FindGroup(g.id)
-	if replicas := int(entry.Wishes.Replication); !slices.Contains(g.replicas, replicas) {
+	if replicas := int(entry.Settings.Replication); !slices.Contains(g.replicas, replicas) {
 		w.failf("%v has come back with Replicas %d, after %v", g, replicas, g.replicas)
 	} else {
 		g.replicas = append(g.replicas, replicas) // the catalog may have lost the last change

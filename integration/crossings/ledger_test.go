@@ -14,7 +14,7 @@ import (
 
 // ledger is the checker of recoverability: no step of the product, and no advice that is followed,
 // may make an acknowledged key unrecoverable. Each key is written once and never changed, so it is
-// recoverable as long as any reader finds it at any place of any site (places_test.go).
+// recoverable as long as any reader finds it at any place of any site (locations_test.go).
 //
 // The ledger learns of a key from the client that has written it. It gives a key up in two cases
 // only: an injected fault has destroyed its last copy (inject), or the operator has chosen to
@@ -23,7 +23,7 @@ import (
 type ledger struct {
 	// owed has the keys that must be recoverable.
 	owed map[string]*owedKey
-	places
+	locations
 	// judged counts for all seeds.
 	judged keyTally
 }
@@ -46,7 +46,7 @@ type holder struct {
 }
 
 func newLedger() ledger {
-	return ledger{owed: map[string]*owedKey{}, places: newPlaces(), judged: keyTally{}}
+	return ledger{owed: map[string]*owedKey{}, locations: newLocations(), judged: keyTally{}}
 }
 
 // acknowledged enters a key that a client has written to a group.
@@ -125,7 +125,7 @@ func (w *crossing) unrecoverable() []string {
 	const looks = 2
 	for look := 0; look < looks && len(missing) > 0; look++ {
 		w.complaints = nil
-		for p := range w.eachPlace {
+		for p := range w.eachLocation {
 			for key := range w.keysAt(p) {
 				if owed := missing[key]; owed != nil {
 					owed.found = p.path

@@ -106,7 +106,7 @@ type content struct {
 	// the writes. It is 0 until then.
 	labelled int64
 	// heldFrom and held are the first and the last revision that were restored from the backup's
-	// life heldIn, since it last had a gap.
+	// timeline heldIn, since it last had a gap.
 	heldFrom, held int64
 	heldIn         string
 	// heldFence says that the keyspace was fenced at the revision held.
@@ -292,7 +292,7 @@ type crossing struct {
 	bucket, identity, recipient string
 	bucketAway                  bool
 	backup                      catalog.Backup
-	life                        string
+	timeline                    string
 	bucketModel
 	occupancy
 
@@ -354,9 +354,9 @@ func newCrossing(t *testing.T, seed uint64, sites int, rightsOnly bool) *crossin
 	w := newRun(t, seed).newSite("")
 	w.rightsOnly = rightsOnly
 	nodes := oneOf(w, 3, 3, 3, 5)
-	w.program = oneOf(w, level.Top, level.Top, level.Top, level.Floor)
+	w.program = oneOf(w, level.Top, level.Top, level.Top, level.MinServing)
 	if rightsOnly {
-		nodes, w.program = 2, []level.Level{level.Top, level.Floor}[seed%2]
+		nodes, w.program = 2, []level.Level{level.Top, level.MinServing}[seed%2]
 	} else if sites == 2 {
 		nodes = 3
 	}

@@ -182,7 +182,7 @@ func (w *crossing) hand(c *content, k *tenant) {
 // within a round when the next keyspace has got the name, and refuses the times of that round.
 func (w *crossing) noteStays() {
 	source := w.backupSource()
-	w.forgetStays(func(s *stay) bool { return s.source.URL == source.URL && s.source.Life != source.Life })
+	w.forgetStays(func(s *stay) bool { return s.source.URL == source.URL && s.source.Timeline != source.Timeline })
 	for _, k := range filtered(w.tenants, w.works) {
 		if k.occupant == nil || w.other != nil {
 			continue

@@ -78,7 +78,7 @@ var backupAccidents = []accident{
 	{"the backup moves", func(a *accidentSite) int {
 		return weightIf(a.runs(), weightIf(a.hasBucket(), 2)+weightIf(a.bucketAway, 10))
 	}, func(a *accidentSite) { _ = a.moveBackup() }},
-	// A cluster that was founded again then finds the backup of its former life there.
+	// A cluster that was founded again then finds the backup of its former timeline there.
 	{
 		"backup configure",
 		whenever(20, func(a *accidentSite) bool { return a.runs() && a.hasBucket() && a.view().Backup().IsZero() }),

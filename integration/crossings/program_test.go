@@ -331,7 +331,7 @@ func TestNamedGroupsAreRecovered(t *testing.T) {
 	seeds := eachSeed(t, 2, 60, func(t *testing.T, seed uint64) {
 		run, begin := newRun(t, seed), level.Top
 		if seed%5 == 0 {
-			begin = level.Floor
+			begin = level.MinServing
 		}
 		w := newProgramCrossing(run, pick(run.random, 3, 3, 5), begin)
 		w.seenOfEmbedder, w.disturbed = seen, map[string]int{}

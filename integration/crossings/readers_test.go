@@ -105,7 +105,7 @@ var (
 func (w *crossing) newQuery(keyspace string) query {
 	q := query{source: w.backupSource(), keyspace: keyspace}
 	for _, k := range filtered(w.tenants, (*tenant).exists) {
-		q.copies = append(q.copies, ops.BackupCopy{Life: w.life, Name: k.name, Group: k.group})
+		q.copies = append(q.copies, ops.BackupCopy{Timeline: w.timeline, Name: k.name, Group: k.group})
 	}
 	if w.restoredTLS == nil {
 		bundle := mustValue(w.cluster.CA.IssueNode("test", 1, []string{"127.0.0.1"}, 24*time.Hour))

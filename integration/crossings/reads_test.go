@@ -97,11 +97,11 @@ var crossingReads = []crossingRead{
 		b, err := c.BackupSettings(w.ctx())
 		return b.Equal(w.view().Backup()), true, err
 	}},
-	{ops.ShowLeftLives.Op, func(w *crossing, c *client.Client, _ *tenant) (any, any, error) {
-		left, err := ops.ShowLeftLives.Call(w.ctx(), c, ops.None{})
-		present := cmp.Or(w.view().Backup().Life, w.view().Identity.ClusterID.String())
-		isPresent := func(l ops.LeftLife) bool { return l.AtPresentPlace && l.Life == present }
-		return slices.ContainsFunc(left.Lives, isPresent), false, err
+	{ops.ShowLeftTimelines.Op, func(w *crossing, c *client.Client, _ *tenant) (any, any, error) {
+		left, err := ops.ShowLeftTimelines.Call(w.ctx(), c, ops.None{})
+		present := cmp.Or(w.view().Backup().Timeline, w.view().Identity.ClusterID.String())
+		isPresent := func(l ops.LeftTimeline) bool { return l.AtPresentLocation && l.Timeline == present }
+		return slices.ContainsFunc(left.Timelines, isPresent), false, err
 	}},
 	{ops.ListOrigins.Op, func(w *crossing, c *client.Client, k *tenant) (any, any, error) {
 		all, err := ops.AllOrigins(w.ctx(), c, false)
@@ -114,11 +114,11 @@ var crossingReads = []crossingRead{
 	}},
 	{ops.ShowLastSettings.Op, func(w *crossing, c *client.Client, _ *tenant) (any, any, error) {
 		b := w.view().Backup()
-		last, err := ops.ShowLastSettings.Call(w.ctx(), c, ops.BackupPlace{URL: b.To, Endpoint: b.Endpoint})
+		last, err := ops.ShowLastSettings.Call(w.ctx(), c, ops.BackupLocation{URL: b.To, Endpoint: b.Endpoint})
 		return last.KeepSeconds, b.KeepSeconds, err
 	}},
 	{ops.ShowHeartbeat.Op, func(w *crossing, c *client.Client, _ *tenant) (any, any, error) {
-		heartbeat, err := ops.ShowHeartbeat.Call(w.ctx(), c, ops.BackupPlace{})
+		heartbeat, err := ops.ShowHeartbeat.Call(w.ctx(), c, ops.BackupLocation{})
 		return heartbeat.Beat != "" && w.view().Backup().IsZero(), false, err
 	}},
 	{ops.ShowUpgrade.Op, func(w *crossing, c *client.Client, _ *tenant) (any, any, error) {

@@ -57,7 +57,7 @@ var recoverySteps = []crossingStep{
 	}, (*crossing).recoverCluster},
 	{"cluster restore --from the backup", nil, when(2, func(w *crossing) bool {
 		return w.backupRuns() &&
-			slices.ContainsFunc(w.catalogs, func(c seenCatalog) bool { return c.savedIn == w.life })
+			slices.ContainsFunc(w.catalogs, func(c seenCatalog) bool { return c.savedIn == w.timeline })
 	}), func(w *crossing, _ *tenant) { w.restoreCluster(false) }},
 	{restoreSalvaged, nil, when(2, always), func(w *crossing, _ *tenant) { w.restoreCluster(true) }},
 	{"the gone nodes start", nil, onCluster(8, func(w *crossing) bool {
@@ -115,7 +115,7 @@ func (w *crossing) survivors() remains {
 
 // floor returns the revision up to which a recovery must keep a keyspace, whatever it announces.
 func (r remains) floor(w *crossing, k *tenant) int64 {
-	if r.readsBucket && k.heldIn == w.life {
+	if r.readsBucket && k.heldIn == w.timeline {
 		return max(r.applied[k.group], k.held)
 	}
 	return r.applied[k.group]
@@ -123,7 +123,7 @@ func (r remains) floor(w *crossing, k *tenant) int64 {
 
 // keepsFence reports whether a recovery has the fence of a keyspace to work with.
 func (r remains) keepsFence(w *crossing, k *tenant) bool {
-	return r.fenced[k.group] || r.readsBucket && k.heldIn == w.life && k.heldFence
+	return r.fenced[k.group] || r.readsBucket && k.heldIn == w.timeline && k.heldFence
 }
 
 func (w *crossing) recoverCluster(*tenant) {
@@ -279,12 +279,12 @@ func (w *crossing) restoreCluster(fromDirectories bool) {
 		request.From = append(request.From, w.cluster.Node(id).Dir)
 	}
 
-	request.Backup.Life = ""
+	request.Backup.Timeline = ""
 	if !fromDirectories {
 		request.From = []string{w.bucket}
-		request.Backup.Life = w.life
+		request.Backup.Timeline = w.timeline
 		left = remains{readsBucket: true}
-		for _, c := range filtered(w.catalogs, func(c seenCatalog) bool { return c.savedIn == w.life }) {
+		for _, c := range filtered(w.catalogs, func(c seenCatalog) bool { return c.savedIn == w.timeline }) {
 			left.catalog = c.index
 		}
 	}
@@ -407,11 +407,11 @@ func (w *crossing) account(left remains, kv flotilla.GroupID, said announcement)
 			}
 		}
 		if changed {
-			w.adoptTerms(k, was, left.readsBucket && last.savedIn == w.life)
+			w.adoptTerms(k, was, left.readsBucket && last.savedIn == w.timeline)
 		}
 
 		k.saved = nil
-		if k.heldIn != w.life || !left.readsBucket || said.all {
+		if k.heldIn != w.timeline || !left.readsBucket || said.all {
 			k.heldIn = ""
 		}
 	}
@@ -427,7 +427,7 @@ func (w *crossing) account(left remains, kv flotilla.GroupID, said announcement)
 	}
 	w.accountEmbedder(left, said.all)
 	if changed {
-		w.adoptRevocations(left.readsBucket && last.savedIn == w.life)
+		w.adoptRevocations(left.readsBucket && last.savedIn == w.timeline)
 	}
 
 	now := w.observe().values
@@ -528,7 +528,7 @@ func (w *crossing) awaitLeftBehind() {
 // that is left tells it from a restore that never happened. The manual then tells the operator to
 // restart the clients.
 func (w *crossing) accountLostSuccessor(k *tenant, left remains, said announcement) {
-	notSaved := !left.readsBucket || k.exists() && k.heldIn != w.life
+	notSaved := !left.readsBucket || k.exists() && k.heldIn != w.timeline
 	leftNoTrace := notSaved && !said.says("keyspace "+k.name+" has kept its quorum")
 	if leftNoTrace {
 		w.note("(the clients of %s restart)", k.name)

@@ -281,7 +281,7 @@ func (w *crossing) moveBackup(*tenant) {
 	w.addBucket(settings.To)
 	w.must(w.give(callFor((*client.Client).ConfigureBackup, settings)))
 	w.awaitCatalog()
-	w.noteNewPlace(settings.To)
+	w.noteNewLocation(settings.To)
 
 	for _, k := range w.tenants {
 		keys, isImmutable := immutableKeys[k]
@@ -299,8 +299,8 @@ func (w *crossing) moveBackup(*tenant) {
 	}
 }
 
-// noteNewPlace gives up what the model knows of the content of the backup.
-func (w *crossing) noteNewPlace(path string) {
+// noteNewLocation gives up what the model knows of the content of the backup.
+func (w *crossing) noteNewLocation(path string) {
 	w.bucket = path
 	w.bucketAway = false
 	w.noteBackupSettings()

@@ -39,7 +39,7 @@ func (w *crossing) noteLinks() (mayPass error) {
 // changesByItself reports whether a link or the declaration may change a property without a step.
 func (w *crossing) changesByItself(p propertyOf) bool {
 	if p.keyspace == "" {
-		// it notes which life of the source it has accepted
+		// it notes which timeline of the source it has accepted
 		return p.name == property.Standby && !w.view().Standby().IsZero()
 	}
 	k := w.tenant(p.keyspace)

@@ -95,7 +95,7 @@ var keyspaceSteps = []crossingStep{
 		"restore from the backup",
 		rows(ops.Restore, ops.CheckName.Op, ops.NoteMissing.Op, ops.SetTenant.Op, ops.SetIssuers.Op),
 		onTenant(8, func(w *crossing, k *tenant) bool {
-			return w.takesGroups() && w.backupRuns() && !k.follows && w.lastKeyspaceOf(k).heldIn == w.life
+			return w.takesGroups() && w.backupRuns() && !k.follows && w.lastKeyspaceOf(k).heldIn == w.timeline
 		}),
 		(*crossing).restoreFromBackup,
 	},

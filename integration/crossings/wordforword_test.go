@@ -139,7 +139,7 @@ func typedCommands() []typedCommand {
 		}},
 		{name: "keyspace resume", run: func(a *accidentSite, c typed) error { return a.resume(c.name()) }},
 		{name: "backup settle", run: func(a *accidentSite, _ typed) error {
-			return a.try(call(ops.SettleLacking, ops.LackingRequest{}))
+			return a.try(call(ops.SettleMissingWrites, ops.MissingWritesRequest{}))
 		}},
 		{name: "backup configure", run: func(a *accidentSite, _ typed) error { return a.moveBackup() }},
 		{name: "keyspace follow", run: func(a *accidentSite, c typed) error {
@@ -189,7 +189,7 @@ func (a *accidentSite) typeSave(c typed) error {
 	})
 }
 
-// typeRestore restores a keyspace from a file that was saved, or from a life of the backup.
+// typeRestore restores a keyspace from a file that was saved, or from a timeline of the backup.
 func (a *accidentSite) typeRestore(c typed) error {
 	var state bytes.Buffer
 	if file := a.files[c.value("--from")]; file != "" {
@@ -199,7 +199,7 @@ func (a *accidentSite) typeRestore(c typed) error {
 			}
 			return errOf(state.ReadFrom(saved))
 		}))
-	} else if err := a.restoreFromLife(c, &state); err != nil {
+	} else if err := a.restoreFromTimeline(c, &state); err != nil {
 		a.note("(%.200v)", err)
 		return err
 	}
@@ -210,9 +210,9 @@ func (a *accidentSite) typeRestore(c typed) error {
 	})
 }
 
-func (a *accidentSite) restoreFromLife(c typed, to io.Writer) error {
+func (a *accidentSite) restoreFromTimeline(c typed, to io.Writer) error {
 	at := bucket.Location{URL: cmp.Or(c.value("--from"), a.bucket)}
-	r, err := backup.Open(a.ctx(), backup.Source{Location: at, Life: cmp.Or(c.value("--life"), backup.LatestLife)})
+	r, err := backup.Open(a.ctx(), backup.Source{Location: at, Timeline: cmp.Or(c.value("--life"), backup.LatestTimeline)})
 	if err != nil {
 		return err
 	}

@@ -157,7 +157,7 @@ func (w *crossing) endWithGivenUpNodes(dice *rand.Rand) {
 // endWithClone starts a second cluster on copies of the disks, in a network of its own. It reaches
 // the bucket, and must leave the backup to the site.
 func (w *crossing) endWithClone(dice *rand.Rand) {
-	lives := mustValue(backup.Lives(w.ctx(), w.backupSource().Location))
+	timelines := mustValue(backup.Timelines(w.ctx(), w.backupSource().Location))
 	w.beginEnding("the disks are cloned")
 	ids, disks := w.in(up), w.t.TempDir()
 	synctest.Wait() // no node writes until the clock goes on
@@ -199,15 +199,15 @@ func (w *crossing) endWithClone(dice *rand.Rand) {
 	for _, id := range clone.Running() {
 		clone.Kill(id)
 	}
-	if after := mustValue(backup.Lives(w.ctx(), w.backupSource().Location)); len(after) != len(lives) {
-		w.reportFault("the backup has gone from %d lives to %d", len(lives), len(after))
+	if after := mustValue(backup.Timelines(w.ctx(), w.backupSource().Location)); len(after) != len(timelines) {
+		w.reportFault("the backup has gone from %d lives to %d", len(timelines), len(after))
 	}
 	w.judgeSecondWriter(dice, w.checkWhole)
 }
 
 // judgeSecondWriter runs when the second writer has stopped. The site writes once more, and gets
-// time to ship that. Then check judges all ways of restoring the site's present life. Whoever asks
-// for the latest life must get the same or a refusal.
+// time to ship that. Then check judges all ways of restoring the site's present timeline. Whoever
+// asks for the latest timeline must get the same or a refusal.
 func (w *crossing) judgeSecondWriter(dice *rand.Rand, check func(outcome, map[string]readKeyspace) error) {
 	w.beginEnding("the second writer has stopped")
 	w.writeAt(writer{w.cluster, w.in(up)}, dice)
@@ -216,7 +216,7 @@ func (w *crossing) judgeSecondWriter(dice *rand.Rand, check func(outcome, map[st
 		time.Sleep(pause)
 		w.adoptCluster()
 		live, ways := w.liveKeyspaces(), w.waysToRestore(dice)
-		err = errors.Join(check(w.restoreInAllWays(ways), live), w.checkLatestLife(live))
+		err = errors.Join(check(w.restoreInAllWays(ways), live), w.checkLatestTimeline(live))
 		if err == nil {
 			return
 		}
@@ -224,9 +224,9 @@ func (w *crossing) judgeSecondWriter(dice *rand.Rand, check func(outcome, map[st
 	w.reportFault("%v", err)
 }
 
-func (w *crossing) checkLatestLife(live map[string]readKeyspace) error {
+func (w *crossing) checkLatestTimeline(live map[string]readKeyspace) error {
 	y := way{restoreAll, w.newQuery(""), false}
-	y.query.source.Life = backup.LatestLife
+	y.query.source.Timeline = backup.LatestTimeline
 	got := y.run(w.ctx(), y.query)
 	if err := checkNoneIsWrong(outcome{ways: []way{y}, readings: []reading{got}}, live); err != nil {
 		return fmt.Errorf("with --life latest, %w", err)
@@ -234,10 +234,10 @@ func (w *crossing) checkLatestLife(live map[string]readKeyspace) error {
 	return nil
 }
 
-// adoptCluster takes the life of the backup and the groups of the names from the catalog.
+// adoptCluster takes the timeline of the backup and the groups of the names from the catalog.
 func (w *crossing) adoptCluster() {
 	view := w.view()
-	w.life = cmp.Or(view.Backup().Life, view.Identity.ClusterID.String())
+	w.timeline = cmp.Or(view.Backup().Timeline, view.Identity.ClusterID.String())
 	for _, k := range w.tenants {
 		k.group, _ = view.Keyspace(k.name)
 	}

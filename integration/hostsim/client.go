@@ -105,22 +105,22 @@ type operation struct {
 	require kv.Precondition
 	command []byte     // of opAdmin
 	index   wire.Index // of opReadBack
-	// floor is the latest revision of key that any client had seen when the operation began. For
+	// minIndex is the latest revision of key that any client had seen when the operation began. For
 	// linearizability, the answer must not be older than that.
-	floor kv.Revision
-	tries int
-	final bool // begun after the faults ended, to prove that the group works
+	minIndex kv.Revision
+	tries    int
+	final    bool // begun after the faults ended, to prove that the group works
 }
 
 // try is one attempt at an operation: a request from the client c to the host h. The field number
 // counts the tries of op, from 1.
 type try struct {
-	c       *client
-	op      *operation
-	number  int
-	h       *host
-	command []byte
-	floor   kv.Revision // as operation.floor, but when the try was sent
+	c        *client
+	op       *operation
+	number   int
+	h        *host
+	command  []byte
+	minIndex kv.Revision // as operation.floor, but when the try was sent
 	// sameHistory reports whether no recovery has discarded history since the try was sent.
 	sameHistory func() bool
 	caller      *int            // identifies the try to s.checks.callers
@@ -261,12 +261,12 @@ func (s *Sim) drawKVOperation(c *client, op *operation) {
 
 	if c.group != wire.MetadataGroup {
 		op.key = s.randomKey()
-		op.floor = s.checks.registers[c.group].Floor(op.key)
+		op.minIndex = s.checks.registers[c.group].MinIndex(op.key)
 	}
 	if op.kind == opPut || op.kind == opDelete {
 		op.seq = op.session.next()
 		if op.kind == opPut && !op.final && chance(s.rng, 150) {
-			op.require = kv.AtRevision(op.floor)
+			op.require = kv.AtRevision(op.minIndex)
 		}
 	}
 }
@@ -330,7 +330,7 @@ func (s *Sim) send(c *client) {
 		t.command = op.command
 	default:
 		t.command = kv.AppendGet(nil, op.key)
-		t.floor = s.checks.registers[c.group].Floor(op.key)
+		t.minIndex = s.checks.registers[c.group].MinIndex(op.key)
 	}
 	s.tracef("%v to node %d", t, t.h.id)
 	t.h.afterInAnyIncarnation(s.clientDelay(), func() { s.request(t.h, t) })
@@ -537,7 +537,7 @@ func (s *Sim) succeed(t *try) {
 			op.session.id = r.Session
 		}
 	case r.Status == kv.StatusOK:
-		s.failIf("registers", registers.Wrote(op.key, op.floor, r.Revision))
+		s.failIf("registers", registers.Wrote(op.key, op.minIndex, r.Revision))
 		c.finalDone = op.final
 		if !op.final && !s.chaseWrite(t) && chance(s.rng, 200) {
 			s.readOwnWrite(t, r.Revision)
@@ -546,9 +546,9 @@ func (s *Sim) succeed(t *try) {
 		// A failed precondition reports the key's revision, or 0 if the key is absent. So it is
 		// checked like a read.
 		s.stats.Conflicts++
-		s.failIf("registers", registers.Found(op.key, op.floor, r.Revision, nil))
+		s.failIf("registers", registers.Found(op.key, op.minIndex, r.Revision, nil))
 	case r.Status == kv.StatusConflict, r.Status == kv.StatusNotFound:
-		s.failIf("registers", registers.NotFound(op.key, op.floor))
+		s.failIf("registers", registers.NotFound(op.key, op.minIndex))
 	default:
 		s.failIf("sessions", fmt.Errorf("%v is answered with status %d", t, r.Status))
 	}
@@ -559,11 +559,11 @@ func (s *Sim) readOwnWrite(t *try, revision kv.Revision) {
 	s.operations++
 	c := t.c
 	c.op = &operation{
-		id:    s.operations,
-		kind:  opReadBack,
-		key:   t.op.key,
-		index: t.result.Index,
-		floor: revision,
+		id:       s.operations,
+		kind:     opReadBack,
+		key:      t.op.key,
+		index:    t.result.Index,
+		minIndex: revision,
 	}
 	s.switchNode(c)
 	s.nextTry(c)
@@ -575,10 +575,10 @@ func (s *Sim) checkReadAnswer(t *try) {
 	switch t.op.kind {
 	case opRead:
 		s.stats.ReadsOK++
-		s.checkRead(g, key, t.floor, t.result.Value)
+		s.checkRead(g, key, t.minIndex, t.result.Value)
 	case opReadBack:
 		s.stats.Followed++
-		s.checkRead(g, key, t.op.floor, t.result.Value)
+		s.checkRead(g, key, t.op.minIndex, t.result.Value)
 	case opStale:
 		s.stats.Stale++
 		item, ok, err := kv.DecodeValue(t.result.Value)
@@ -590,15 +590,15 @@ func (s *Sim) checkReadAnswer(t *try) {
 }
 
 // checkRead checks that a read of key is not older than floor.
-func (s *Sim) checkRead(g wire.GroupID, key []byte, floor kv.Revision, value []byte) {
+func (s *Sim) checkRead(g wire.GroupID, key []byte, minIndex kv.Revision, value []byte) {
 	registers := &s.checks.registers[g]
 	item, ok, err := kv.DecodeValue(value)
 	switch {
 	case err != nil:
 	case ok:
-		err = registers.Found(key, floor, item.Revision, item.Value)
+		err = registers.Found(key, minIndex, item.Revision, item.Value)
 	default:
-		err = registers.NotFound(key, floor)
+		err = registers.NotFound(key, minIndex)
 	}
 	s.failIf("registers", err)
 }

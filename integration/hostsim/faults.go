@@ -113,13 +113,13 @@ func (s *Sim) probeRead(h *host) {
 	// The answer must be at least as new as floor, the latest revision that any client has seen. A
 	// recovery from a lost quorum may discard history while the read is in progress. notForked then
 	// returns false, and the answer is not checked.
-	floor, notForked := registers.Floor(key), s.sameHistory(g)
+	minIndex, notForked := registers.MinIndex(key), s.sameHistory(g)
 	s.stats.Reads++
 	s.adminRequest(h, "probe read", func(done func(error)) *multiraft.Call {
 		return h.stepper.Query(g, kv.AppendGet(nil, key), func(value []byte, err error) {
 			if err == nil && notForked() {
 				s.stats.ReadsOK++
-				s.checkRead(g, key, floor, value)
+				s.checkRead(g, key, minIndex, value)
 			}
 			done(err)
 		})

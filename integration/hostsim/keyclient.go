@@ -294,14 +294,14 @@ func (s *Sim) readKeyspace(h *host, then func(error)) {
 	// past is the revision to read, or 0 for the current one. floor is the lowest revision that the
 	// reply may have. A read of the current state must be at least as new as the last acknowledged
 	// revision. A read of a past revision has no such floor.
-	floor, past := s.keyspace.acknowledged, int64(0)
+	minIndex, past := s.keyspace.acknowledged, int64(0)
 	if chance(s.rng, 400) {
-		floor, past = 0, s.recentRevision()
+		minIndex, past = 0, s.recentRevision()
 	}
 	s.requestThen(h, "keyspace's range", func(done func(error)) *multiraft.Call {
 		return h.stepper.Query(keyspaceGroup, rangeQuery(past), func(reply []byte, err error) {
 			if err == nil && !h.forked(keyspaceGroup) {
-				s.checkRange(reply, floor, past)
+				s.checkRange(reply, minIndex, past)
 			}
 			done(err)
 		})
@@ -309,7 +309,7 @@ func (s *Sim) readKeyspace(h *host, then func(error)) {
 }
 
 // checkRange checks the reply to rangeQuery(past). Its revision must be at least floor.
-func (s *Sim) checkRange(reply []byte, floor, past int64) {
+func (s *Sim) checkRange(reply []byte, minIndex, past int64) {
 	k := s.keyspace
 	answer, err := mvccwire.ReadAnswer(reply)
 	switch {
@@ -325,7 +325,7 @@ func (s *Sim) checkRange(reply []byte, floor, past int64) {
 				got = append(got, s.writeOf(f.Bytes))
 			}
 		}
-		err = k.revisions.Read(floor, cmp.Or(past, answer.Revision), got)
+		err = k.revisions.Read(minIndex, cmp.Or(past, answer.Revision), got)
 	}
 	s.failIf("revisions", err)
 	k.acknowledged = max(k.acknowledged, answer.Revision)

@@ -64,8 +64,8 @@ func (p *Plan) setInitialZones(c *catalog.View) {
 		return
 	}
 	c.Upgraded = true
-	// Wishes is the catalog's name for the cluster's settings.
-	c.Groups[0].Wishes.ReplaceAfter = uint64(p.ReplaceAfter / time.Second)
+	// Settings is the catalog's name for the cluster's settings.
+	c.Groups[0].Settings.ReplaceAfter = uint64(p.ReplaceAfter / time.Second)
 	for i := range c.Topology.Nodes {
 		c.Topology.Nodes[i].Zone = zoneName(i % p.Zones)
 	}
@@ -96,14 +96,14 @@ func (s *Sim) changeSetting() {
 	}
 
 	var c catalog.Change = catalog.SetZone{ID: pick(s.rng, s.hosts...).id, Zone: zone}
-	was := m.catalog.Wishes()
+	was := m.catalog.ClusterSettings()
 	if chance(s.rng, 300) {
 		settings := was
 		settings.LeaderZones = nil
 		if zone != "" {
 			settings.LeaderZones = []string{zone}
 		}
-		c = catalog.SetWishes{Was: was, Wishes: settings}
+		c = catalog.SetGroupSettings{Was: was, Settings: settings}
 	}
 	s.traceAndHash("node %d is asked for %T %+v", m.id, c, c)
 	s.propose(m, c, func(catalog.Result, error) {})

@@ -63,7 +63,7 @@ func TestEnsureGroupWithShortDeadlines(t *testing.T) {
 // cluster chooses go round them.
 func TestEnsureGroupAtAllNodes(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
-		c.runAs(level.Floor, 1)
+		c.runAs(level.MinServing, 1)
 		c.openAll()
 		c.makeMetaLeader(1, 2, 3)
 		own := []flotilla.GroupID{4, 499_999}

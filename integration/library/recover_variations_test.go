@@ -65,7 +65,7 @@ func TestRecoverNeedsUpgradedSurvivorsButNoFinalization(t *testing.T) {
 		c.runAs(level.Top, 1)
 		_, err = c.open(1).Recover(ctx, lost)
 		check(t, err)
-		c.wantLevel(level.Floor)
+		c.wantLevel(level.MinServing)
 		if got := sum(t, c.hosts[1], 1); got != 5 {
 			t.Errorf("the sum is %d", got)
 		}

@@ -73,10 +73,10 @@ func TestRevokedCertificateEntersNoRestoredCluster(t *testing.T) {
 }
 
 // Below level 6 a member takes part whose certificate was revoked by serial while it was down.
-func TestFloorShutsOutNoMemberWithARevokedCertificate(t *testing.T) {
+func TestMinLevelShutsOutNoMemberWithARevokedCertificate(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		ctx := testenv.Context(t, time.Minute)
-		c.openBelowFloor()
+		c.openBelowMinLevel()
 		old := c.hosts[3].TLS()
 		_, err := c.probes[1].ProposeMeta(ctx, catalog.RaiseLevel{To: level.Version05}.Append(nil))
 		check(t, err)
@@ -102,6 +102,6 @@ func TestFloorShutsOutNoMemberWithARevokedCertificate(t *testing.T) {
 		for id := range c.hosts {
 			c.awaitReady(id)
 		}
-		c.wantLevel(level.Floor)
+		c.wantLevel(level.MinServing)
 	})
 }

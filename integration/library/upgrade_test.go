@@ -48,7 +48,7 @@ func TestOnlyTheOperatorFinalizesAnUpgrade(t *testing.T) {
 				t.Fatalf("got %v, want a conflict that says %q", err, next)
 			}
 		}
-		c.runAs(level.Floor, 3)
+		c.runAs(level.MinServing, 3)
 		c.openAll()
 		sleepFor(t, time.Second)
 		refused(c.hosts[1].Admin().FinalizeUpgrade(t.Context()), "upgrade or remove node 3")
@@ -57,14 +57,14 @@ func TestOnlyTheOperatorFinalizesAnUpgrade(t *testing.T) {
 		refused(c.hosts[1].Admin().FinalizeUpgrade(t.Context()), "start or remove node 3")
 		c.restartOnly(1, 2, 3)
 		refused(inside.Admin(c.hosts[1]).RequireLevel(t.Context(), level.Top, "a feature"), level.FinalizeCommand)
-		c.wantLevel(level.Floor)
+		c.wantLevel(level.MinServing)
 		for _, h := range c.hosts {
 			check(t, h.Admin().FinalizeUpgrade(t.Context()))
 		}
 
 		c.restartOnly(1, 2)
 		c.wantLevel(level.Top)
-		c.runAs(level.Floor, 3)
+		c.runAs(level.MinServing, 3)
 		c.open(3)
 		sleepFor(t, 3*time.Second)
 		if slices.Contains(c.hosts[1].Reached(), 3) {

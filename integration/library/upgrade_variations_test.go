@@ -47,7 +47,7 @@ func TestEarlyJoinerLeavesANewClusterAtTheTopLevel(t *testing.T) {
 
 func TestCommandAboveTheLevelStaysOutOfTheLog(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
-		c.runAs(level.Floor, 3)
+		c.runAs(level.MinServing, 3)
 		c.openAll()
 		sleepFor(t, time.Second)
 		for id, h := range c.hosts {

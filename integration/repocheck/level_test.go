@@ -104,7 +104,7 @@ func TestEveryStoredFormatNamesItsLevel(t *testing.T) {
 			seen[name] = true
 			format, known := formatOf[name]
 			needed, _ := level.OfFormat(format, number)
-			if !known || format != "" && needed > level.Floor {
+			if !known || format != "" && needed > level.MinServing {
 				t.Errorf("%s = %d is no released format: give it a level in internal/format/level/table.go, and take the number from Level.Format",
 					name, number)
 			}

@@ -116,7 +116,7 @@ func (s *scene) fromBackup(name string, group flotilla.GroupID) ([]byte, error) 
 	if s.inOutage {
 		place += ".away"
 	}
-	source := backup.Source{URL: place, Life: "latest", TempDir: s.t.TempDir()}
+	source := backup.Source{URL: place, Timeline: "latest", TempDir: s.t.TempDir()}
 	reader, err := backup.Open(s.ctx, source)
 	s.must(err)
 	defer reader.Close()

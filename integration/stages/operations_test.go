@@ -198,7 +198,7 @@ func (s *scene) left() outcome {
 		s.expectAllKeys()
 		return kept
 	case stage.Deleted:
-		_, isTaken := s.view().NameHolder(s.name)
+		_, isTaken := s.view().NameOwner(s.name)
 		if isTaken {
 			s.t.Errorf("the name %s is not free", s.name)
 		}

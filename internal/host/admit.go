@@ -31,7 +31,7 @@ func (h *Host) registration(peer NodeID) wire.Registration {
 // handleJoin answers a node that asks to join. The answer has the catalog's state, which includes
 // this node's epoch.
 func (h *Host) handleJoin(ctx context.Context, from quictransport.Joiner, request []byte) ([]byte, error) {
-	if !h.Serving() && !h.waitsOnlyForFloor() {
+	if !h.Serving() && !h.waitsOnlyForMinLevel() {
 		return nil, h.refuseJoin(from.Name.Node, request)
 	}
 	return h.steward.HandleJoin(ctx, from.Name.Node, request)

@@ -35,7 +35,7 @@ func (g *Group) isJoining() bool {
 
 // QuerySerializable answers request from a state that may be old, and needs no majority.
 func (g *Group) QuerySerializable(ctx context.Context, request []byte) ([]byte, error) {
-	if err := g.checkFloor(ctx); err != nil {
+	if err := g.checkMinLevel(ctx); err != nil {
 		return nil, err
 	}
 	c := g.Condition()
@@ -48,14 +48,14 @@ func (g *Group) QuerySerializable(ctx context.Context, request []byte) ([]byte, 
 		return g.queryAnywhere(ctx, request)
 	}
 
-	// floor is the highest index that a handle from Monotonic has seen, and 0 on other handles. A
-	// replica may answer only if it has applied floor.
-	floor := g.seen.floor()
-	caughtUp := g.hasApplied(ctx, floor)
+	// minLevel is the highest index that a handle from Monotonic has seen, and 0 on other handles.
+	// A replica may answer only if it has applied floor.
+	minLevel := g.seen.minLevel()
+	caughtUp := g.hasApplied(ctx, minLevel)
 	s, _ := g.host.engine.GroupStatus(g.id)
 	// A replica that knows that floor is committed is only slow to apply it. One that does not know
 	// of that commit may be partitioned from the leader, so it is no reason to ask the leader.
-	slowToApply := !caughtUp && s.Commit >= floor
+	slowToApply := !caughtUp && s.Commit >= minLevel
 	otherLeads := s.Leader != wire.NoNode && s.Leader != g.host.NodeID()
 	if otherLeads && (!c.Serves() || slowToApply) {
 		response, err := g.queryAt(ctx, s.Leader, request, serializableRead)

@@ -41,8 +41,8 @@ func (g *Group) leader(ctx context.Context) (NodeID, error) {
 	switch s, here := g.host.engine.GroupStatus(g.id); {
 	case g.host.closing.Load():
 		return wire.NoNode, &Error{Code: wire.CodeStopped, Group: g.id}
-	case g.id != wire.MetadataGroup && g.host.BelowFloor():
-		return wire.NoNode, g.host.FloorErr()
+	case g.id != wire.MetadataGroup && g.host.BelowMinLevel():
+		return wire.NoNode, g.host.MinLevelErr()
 	case !here || s.Err != nil:
 		return g.leaderElsewhere(ctx)
 	case s.Leader == wire.NoNode:

@@ -30,8 +30,8 @@ func (s *watermark) raise(index Index, term Term) {
 	}
 }
 
-// floor returns the index that a replica must have applied before it may answer a query.
-func (s *watermark) floor() Index {
+// minLevel returns the index that a replica must have applied before it may answer a query.
+func (s *watermark) minLevel() Index {
 	if s == nil {
 		return 0
 	}
@@ -57,20 +57,20 @@ func (g *Group) Term() Term {
 // hasApplied reports whether the local replica has applied the index floor. If the replica is in
 // service, hasApplied waits for up to a heartbeat interval, since the leader's message that commits
 // the index is usually on its way.
-func (g *Group) hasApplied(ctx context.Context, floor Index) bool {
+func (g *Group) hasApplied(ctx context.Context, minLevel Index) bool {
 	s, _ := g.host.engine.GroupStatus(g.id)
-	if s.Applied >= floor {
+	if s.Applied >= minLevel {
 		g.seen.raise(s.Applied, s.Term)
 		return true
 	}
 	// Waiting is useless if the replica is out of service, or if it lacks commits and has no leader
 	// that could send them.
-	if !s.Condition.Serves() || (s.Leader == wire.NoNode && s.Commit < floor) {
+	if !s.Condition.Serves() || (s.Leader == wire.NoNode && s.Commit < minLevel) {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, g.host.cfg.Heartbeat)
 	defer cancel()
-	return g.Wait(ctx, floor) == nil
+	return g.Wait(ctx, minLevel) == nil
 }
 
 // recordLocalRead raises the watermark to what the local replica has applied. Call it after the
@@ -110,12 +110,12 @@ const (
 func (g *Group) queryAt(ctx context.Context, at NodeID, request []byte, mode readMode) ([]byte, error) {
 	stale := mode == serializableRead
 	g.recordOutage()
-	floor := g.seen.floor()
+	minLevel := g.seen.minLevel()
 	result, err := g.host.engine.ReadAt(ctx, at, g.id, request, stale)
 	if err != nil || g.seen == nil {
 		return result.Value, err
 	}
-	if stale && result.Index < floor {
+	if stale && result.Index < minLevel {
 		return nil, &Error{
 			Code:   wire.CodeUnreachable,
 			Group:  g.id,

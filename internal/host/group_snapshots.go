@@ -80,7 +80,7 @@ func (g *Group) Export(ctx context.Context, w io.Writer) (snapshotstream.Header,
 	if entry, _ := g.host.View().FindGroup(g.id); entry.Deleted {
 		return snapshotstream.Header{}, &Error{Code: wire.CodeUnknownGroup, Group: g.id, Detail: "it is deleted"}
 	}
-	if err := g.checkFloor(ctx); err != nil {
+	if err := g.checkMinLevel(ctx); err != nil {
 		return snapshotstream.Header{}, err
 	}
 	header, err := g.exportReplica(ctx, w)

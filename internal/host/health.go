@@ -45,7 +45,7 @@ func (h *Host) Health() Health {
 	health.Foreign, health.Reverted = h.foreignAndReverted()
 	health.Refused, health.Refusing = h.refusedAndRefusing()
 	health.Waiting = h.waitingNodes()
-	health.BelowFloor = h.floorObstacle()
+	health.BelowFloor = h.minLevelObstacle()
 	health.Diverged = h.checker.Diverged()
 	health.Spared = h.checker.KeptInService()
 	health.Disputed = h.checker.Disputed()

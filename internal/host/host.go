@@ -101,11 +101,11 @@ type Host struct {
 	accepted    atomic.Bool
 	abandonOnce sync.Once
 
-	// floor is level.Floor, unless a test plays an older program. atFloor is closed when the
-	// catalog reaches it while the node runs.
-	floor       catalog.Level
-	atFloor     chan struct{}
-	atFloorOnce sync.Once
+	// minLevel is level.MinServing, unless a test plays an older program. atMinLevel is closed when
+	// the catalog reaches it while the node runs.
+	minLevel       catalog.Level
+	atMinLevel     chan struct{}
+	atMinLevelOnce sync.Once
 
 	// What the node reports.
 	ready chan struct{}
@@ -242,7 +242,7 @@ func (h *Host) registerAndServe() {
 	serve := sync.OnceFunc(func() { h.tasks.Go(h.watchReadiness) })
 	h.startLeaderlessFallback(starting, serve)
 	h.tasks.Go(h.awaitAcceptance)
-	h.tasks.Go(h.logFloorWait)
+	h.tasks.Go(h.logMinLevelWait)
 	// checkAddress warns if the node does not listen at its registered address. Run it once the
 	// catalog has caught up, or after a while if it does not.
 	checkAddress := sync.OnceFunc(h.checkAddress)
@@ -275,7 +275,7 @@ func (h *Host) registerAndServe() {
 	if err := h.dir.AddrChange.Remember(); err != nil {
 		h.log.Warn("the list of addresses could not be stored and will act again at the next start", "error", err)
 	}
-	if h.steward.ReachFloor(h.ctx) != nil {
+	if h.steward.ReachMinLevel(h.ctx) != nil {
 		return // this fails only when the node is closing
 	}
 	select {
@@ -297,7 +297,7 @@ func (h *Host) startLeaderlessFallback(ctx context.Context, serve func()) {
 	const evenIfIsolated, unlessIsolated = true, false
 	h.tasks.Go(func() { h.gaveUpOnLeader.Store(h.awaitLeaderless(ctx, evenIfIsolated)) })
 	h.tasks.Go(func() {
-		if h.WaitFloor(ctx) == nil && h.awaitLeaderless(ctx, unlessIsolated) {
+		if h.WaitMinLevel(ctx) == nil && h.awaitLeaderless(ctx, unlessIsolated) {
 			h.log.Warn("group 0 has no leader: this node serves the groups that have one, and the cluster cannot be changed",
 				"next", "start the nodes that are down; 'flotilla status' names them")
 			serve()

@@ -15,7 +15,7 @@ import (
 func (g *Group) WhileLeader(ctx context.Context, work func(ctx context.Context)) {
 	ctx, cancel := g.host.whileRunning(ctx)
 	defer cancel()
-	if g.host.WaitFloor(ctx) != nil {
+	if g.host.WaitMinLevel(ctx) != nil {
 		return
 	}
 	isDeleted := func() bool {
@@ -32,7 +32,7 @@ func (g *Group) WhileLeader(ctx context.Context, work func(ctx context.Context))
 func (h *Host) WhileLeader(ctx context.Context, kind string, work func(context.Context, *Group)) {
 	ctx, cancel := h.whileRunning(ctx)
 	defer cancel()
-	if h.WaitFloor(ctx) != nil {
+	if h.WaitMinLevel(ctx) != nil {
 		return
 	}
 	jobs := &leaderJobs{host: h, kind: kind, work: work, running: map[GroupID]bool{}}

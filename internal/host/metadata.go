@@ -85,7 +85,7 @@ func (m *metadata) failIfHalted(err error) error {
 func (m *metadata) onChange(before *catalog.View) {
 	now := m.host.View()
 	m.host.epochFence.Apply(now.Epoch)
-	m.host.noteFloor()
+	m.host.noteMinLevel()
 	if now.Topology.Version != before.Topology.Version || now.Routing.Version != before.Routing.Version {
 		m.dialPeers()
 		nodelog.CatalogChanged(m.host.log, before, now)

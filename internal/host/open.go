@@ -86,8 +86,8 @@ func open(ctx context.Context, cfg config.Config) (*Host, error) {
 	}
 	h := &Host{
 		log:        cfg.WithDefaults().Logger,
-		floor:      probe.From(ctx).Floor(),
-		atFloor:    make(chan struct{}),
+		minLevel:   probe.From(ctx).MinLevel(),
+		atMinLevel: make(chan struct{}),
 		ready:      make(chan struct{}),
 		membership: membership{replicasStarted: make(chan struct{})},
 		founding: founding{
@@ -213,9 +213,9 @@ func (h *Host) openTransport(ctx context.Context) (err error) {
 		Revoked:           h.checkPeerCertificate,
 		Names:             &h.dir.Names.Book,
 		Profile:           h.cfg.Profile(cmp.Or(probe.From(ctx).TopLevel, level.Top)),
-		Level:             func() uint8 { return uint8(max(h.floor, h.View().Finalized)) },
+		Level:             func() uint8 { return uint8(max(h.minLevel, h.View().Finalized)) },
 		Machine:           h.requiredMachineVersion,
-		NoDetours:         func() bool { return h.View().Wishes().NoDetours },
+		NoDetours:         func() bool { return h.View().ClusterSettings().NoDetours },
 		Snapshot: func(ctx context.Context, from NodeID, s *quictransport.Stream) {
 			defer h.guard.Recover(guard.NoGroup, "receiving a snapshot", nil)
 			h.courier.Serve(ctx, from, s)

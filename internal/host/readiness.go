@@ -159,7 +159,7 @@ func (h *Host) whyUnready() string {
 		}
 		return strings.Join(why, "; ")
 	case health.BelowFloor != nil:
-		return "it waits until " + floorText(health.BelowFloor)
+		return "it waits until " + minLevelText(health.BelowFloor)
 	case len(health.Rebuilding) > 0:
 		return fmt.Sprintf("its replicas of %d groups do not vote yet", len(health.Rebuilding))
 	case len(health.Behind) > 0:

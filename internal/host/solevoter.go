@@ -94,7 +94,7 @@ func (h *Host) heldError(id GroupID) error {
 // Held reports whether this node is the group's only voter, and has yet to hear from group 0 that
 // its data directory was not replaced.
 func (g *Group) Held() bool {
-	return g.isHeldAsSoleVoter() || (!g.unheld && g.id != wire.MetadataGroup && g.host.BelowFloor())
+	return g.isHeldAsSoleVoter() || (!g.unheld && g.id != wire.MetadataGroup && g.host.BelowMinLevel())
 }
 
 func (g *Group) isHeldAsSoleVoter() bool { return !g.unheld && g.host.isHeld(g.id) }
@@ -106,7 +106,7 @@ func (g *Group) Unheld() *Group { return &Group{host: g.host, id: g.id, seen: g.
 // refuseIfHeld returns an error while the group is held. Once the node has caught up with group 0,
 // only one round trip is missing, so a request waits for that.
 func (g *Group) refuseIfHeld(ctx context.Context) error {
-	if err := g.checkFloor(ctx); err != nil {
+	if err := g.checkMinLevel(ctx); err != nil {
 		return err
 	}
 	h := g.host

@@ -82,60 +82,60 @@ func (h *Host) logRaised(to catalog.Level, cause string) {
 	h.log.Warn("this node has raised the cluster's upgrade level: older versions cannot return", args...)
 }
 
-// The rest of this file keeps a node from serving while its catalog is below level.Floor, to which
-// the steward takes the cluster (Steward.ReachFloor). Meanwhile the node runs Raft, answers its
-// peers, and takes part in a recovery. Nodes of the last release may serve at such a level, so
-// whatever they forward is carried out, and they get the leaderships, with which the work of a
-// leader goes.
+// The rest of this file keeps a node from serving while its catalog is below level.MinServing, to
+// which the steward takes the cluster (Steward.ReachMinLevel). Meanwhile the node runs Raft,
+// answers its peers, and takes part in a recovery. Nodes of the last release may serve at such a
+// level, so whatever they forward is carried out, and they get the leaderships, with which the work
+// of a leader goes.
 
-// floorElections is how long a request waits for a rise that is under way, in election timeouts.
-const floorElections = 3
+// minLevelElections is how long a request waits for a rise that is under way, in election timeouts.
+const minLevelElections = 3
 
 // FloorObstacle is the type of Health.BelowFloor.
 type FloorObstacle = steward.FloorObstacle
 
-// BelowFloor reports whether the cluster has yet to reach the lowest upgrade level at which this
+// BelowMinLevel reports whether the cluster has yet to reach the lowest upgrade level at which this
 // version serves. Once false, it stays so. It is exported for flotilla's own packages.
-func (h *Host) BelowFloor() bool { return h.View().Level() < h.floor }
+func (h *Host) BelowMinLevel() bool { return h.View().Level() < h.minLevel }
 
-// WaitFloor blocks while BelowFloor is true. If ctx ends or the node closes first, the error says
-// what the cluster waits for. It is exported for flotilla's own packages.
-func (h *Host) WaitFloor(ctx context.Context) error {
-	if !h.BelowFloor() {
+// WaitMinLevel blocks while BelowFloor is true. If ctx ends or the node closes first, the error
+// says what the cluster waits for. It is exported for flotilla's own packages.
+func (h *Host) WaitMinLevel(ctx context.Context) error {
+	if !h.BelowMinLevel() {
 		return nil
 	}
 	select {
-	case <-h.atFloor:
+	case <-h.atMinLevel:
 	case <-ctx.Done():
 	case <-h.ctx.Done():
 	}
-	return h.FloorErr()
+	return h.MinLevelErr()
 }
 
-// FloorErr returns the error with which the node refuses requests while BelowFloor is true, and
+// MinLevelErr returns the error with which the node refuses requests while BelowFloor is true, and
 // otherwise nil. It is exported for flotilla's own packages.
-func (h *Host) FloorErr() error {
-	if !h.BelowFloor() {
+func (h *Host) MinLevelErr() error {
+	if !h.BelowMinLevel() {
 		return nil
 	}
 	if h.ctx.Err() != nil {
 		return &Error{Code: wire.CodeStopped}
 	}
 	detail := "the node has not heard from a leader of group 0 since its start"
-	if obstacle := h.floorObstacle(); obstacle != nil {
-		detail = "the node serves no client until " + floorText(obstacle)
+	if obstacle := h.minLevelObstacle(); obstacle != nil {
+		detail = "the node serves no client until " + minLevelText(obstacle)
 	}
 	return &Error{Code: wire.CodeNoLeader, Detail: detail}
 }
 
-func floorText(o *FloorObstacle) string {
-	return fmt.Sprintf("the cluster has upgrade level %d, and %s: %s", level.Floor, o.Why, o.Next)
+func minLevelText(o *FloorObstacle) string {
+	return fmt.Sprintf("the cluster has upgrade level %d, and %s: %s", level.MinServing, o.Why, o.Next)
 }
 
-// RecoversBelowFloor reports whether the node is below the floor, and has started far enough to
+// RecoversBelowMinLevel reports whether the node is below the floor, and has started far enough to
 // direct a recovery. It is exported for flotilla's own packages.
-func (h *Host) RecoversBelowFloor() bool {
-	if !h.BelowFloor() || h.membershipInDoubt() {
+func (h *Host) RecoversBelowMinLevel() bool {
+	if !h.BelowMinLevel() || h.membershipInDoubt() {
 		return false
 	}
 	select {
@@ -146,83 +146,83 @@ func (h *Host) RecoversBelowFloor() bool {
 	}
 }
 
-// waitsOnlyForFloor reports whether the node would serve if the cluster were at the floor. It then
-// admits joiners, because the rise needs every member, also one that has lost its disk.
+// waitsOnlyForMinLevel reports whether the node would serve if the cluster were at the floor. It
+// then admits joiners, because the rise needs every member, also one that has lost its disk.
 //
 // A new cluster waits for its founders instead. They can take it to the top level, and give it its
 // founding mark, only until a node has registered, and the admission of a joiner registers it.
-func (h *Host) waitsOnlyForFloor() bool {
+func (h *Host) waitsOnlyForMinLevel() bool {
 	if bootstrap.IsNew(h.View()) {
 		return false
 	}
 	select {
 	case <-h.engine.Ready():
-		return h.RecoversBelowFloor() && h.Err() == nil && h.dir.Starts.Err() == nil && !h.closing.Load()
+		return h.RecoversBelowMinLevel() && h.Err() == nil && h.dir.Starts.Err() == nil && !h.closing.Load()
 	default:
 		return false
 	}
 }
 
-// floorObstacle returns what the node waits for, or nil if it is at the floor. A new cluster begins
-// below the floor too, but waits only for its founders, which Health.Awaited reports.
-func (h *Host) floorObstacle() *FloorObstacle {
-	if !h.BelowFloor() || bootstrap.IsNew(h.View()) {
+// minLevelObstacle returns what the node waits for, or nil if it is at the floor. A new cluster
+// begins below the floor too, but waits only for its founders, which Health.Awaited reports.
+func (h *Host) minLevelObstacle() *FloorObstacle {
+	if !h.BelowMinLevel() || bootstrap.IsNew(h.View()) {
 		return nil
 	}
-	return new(h.steward.FloorObstacle())
+	return new(h.steward.MinLevelObstacle())
 }
 
-// checkFloor returns an error while the node is below the floor. The rise normally takes a moment
-// once group 0 has a leader, and a program may use a single node right after Open. So in these
-// cases a request waits briefly.
-func (h *Host) checkFloor(ctx context.Context) error {
-	if !h.BelowFloor() {
+// checkMinLevel returns an error while the node is below the floor. The rise normally takes a
+// moment once group 0 has a leader, and a program may use a single node right after Open. So in
+// these cases a request waits briefly.
+func (h *Host) checkMinLevel(ctx context.Context) error {
+	if !h.BelowMinLevel() {
 		return nil
 	}
 	if meta, _ := h.engine.GroupStatus(wire.MetadataGroup); meta.Leader == wire.NoNode && !h.alone() {
-		return h.FloorErr()
+		return h.MinLevelErr()
 	}
-	limit := floorElections * h.cfg.ElectionTimeout
+	limit := minLevelElections * h.cfg.ElectionTimeout
 	if h.isUndecided() {
 		limit += max(h.cfg.FoundingWait, 0)
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	return h.WaitFloor(ctx)
+	return h.WaitMinLevel(ctx)
 }
 
-// checkFloor is Host.checkFloor for a request to a group. Group 0 is exempt, because the rise goes
-// through it, and so is an Unheld handle, with which the node answers its peers.
-func (g *Group) checkFloor(ctx context.Context) error {
+// checkMinLevel is Host.checkMinLevel for a request to a group. Group 0 is exempt, because the rise
+// goes through it, and so is an Unheld handle, with which the node answers its peers.
+func (g *Group) checkMinLevel(ctx context.Context) error {
 	if g.id == wire.MetadataGroup || g.unheld {
 		return nil
 	}
-	return g.host.checkFloor(ctx)
+	return g.host.checkMinLevel(ctx)
 }
 
-// noteFloor wakes the callers of WaitFloor if the catalog has reached the floor.
-func (h *Host) noteFloor() {
-	if !h.BelowFloor() {
-		h.atFloorOnce.Do(func() { close(h.atFloor) })
+// noteMinLevel wakes the callers of WaitMinLevel if the catalog has reached the floor.
+func (h *Host) noteMinLevel() {
+	if !h.BelowMinLevel() {
+		h.atMinLevelOnce.Do(func() { close(h.atMinLevel) })
 	}
 }
 
 // avoidsLeading is the callback multiraft.Config.AvoidsLeading. Before any node has registered
 // nobody serves, and the first elections should go to the preferred leaders.
-func (h *Host) avoidsLeading() bool { return h.BelowFloor() && h.View().AnyRegistered() }
+func (h *Host) avoidsLeading() bool { return h.BelowMinLevel() && h.View().AnyRegistered() }
 
-// logFloorWait logs what the node waits for, whenever that changes and every remindInterval, until
-// it is at the floor.
-func (h *Host) logFloorWait() {
+// logMinLevelWait logs what the node waits for, whenever that changes and every remindInterval,
+// until it is at the floor.
+func (h *Host) logMinLevelWait() {
 	var logged FloorObstacle
 	var loggedAt time.Time
-	for h.BelowFloor() && syncutil.Sleep(h.ctx, floorElections*h.cfg.ElectionTimeout) == nil {
-		obstacle := h.floorObstacle()
+	for h.BelowMinLevel() && syncutil.Sleep(h.ctx, minLevelElections*h.cfg.ElectionTimeout) == nil {
+		obstacle := h.minLevelObstacle()
 		if obstacle == nil || (*obstacle == logged && time.Since(loggedAt) < remindInterval) {
 			continue
 		}
 		logged, loggedAt = *obstacle, time.Now()
 		h.log.Warn("not ready: this node serves no client until the cluster has a higher upgrade level",
-			"upgrade_level", h.View().Level(), "needed", level.Floor, "why", obstacle.Why, "next", obstacle.Next)
+			"upgrade_level", h.View().Level(), "needed", level.MinServing, "why", obstacle.Why, "next", obstacle.Next)
 	}
 }

@@ -14,7 +14,7 @@
 //
 // The first four build on these packages of flotilla/internal/admin:
 //
-//	canvass    asks all reachable nodes before a command gives something up
+//	preflight check    asks all reachable nodes before a command gives something up
 //	saved      describes a backup, an archive or data directories in one form
 //	carry      lists the properties of a keyspace that each kind of restore keeps
 //	revisions  computes the revision at which a restored keyspace continues

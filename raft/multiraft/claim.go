@@ -28,8 +28,8 @@ type tag struct {
 type claim struct {
 	tag
 	g *group // nil at an origin without a replica
-	// floor is an index that was committed before the command left, if the id is remote.
-	floor wire.Index
+	// minIndex is an index that was committed before the command left, if the id is remote.
+	minIndex wire.Index
 	// memory, if not nil, is the caller's reservation. It pays for a large copy of the result.
 	memory *budget.Reservation
 	// withdrawn says that the leader has committed its promise never to append the command from now

@@ -120,8 +120,8 @@ func readLeader(value []byte) wire.NodeID {
 	return id
 }
 
-func appendFloor(dst []byte, floor wire.Index) []byte {
-	return wire.AppendUint(wire.AppendArray(dst, 1), uint64(floor))
+func appendMinIndex(dst []byte, minIndex wire.Index) []byte {
+	return wire.AppendUint(wire.AppendArray(dst, 1), uint64(minIndex))
 }
 
 // leadershipQuestion asks a node to transfer the leadership to itself. A leader accepts that and

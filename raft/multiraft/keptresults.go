@@ -100,7 +100,7 @@ func (k *keptResults) find(c *claim) (verdict, Result) {
 	if l := k.byGroup[c.g]; l != nil {
 		for _, r := range slices.Backward(l.results) {
 			switch {
-			case r.Index <= c.floor:
+			case r.Index <= c.minIndex:
 				return c.verdictIfAbsent(), Result{}
 			case r.id != c.id || r.Term != c.term:
 			case r.tooLarge:
@@ -114,7 +114,7 @@ func (k *keptResults) find(c *claim) (verdict, Result) {
 }
 
 func (c *claim) verdictIfAbsent() verdict {
-	if c.g.resultsFrom > c.floor {
+	if c.g.resultsFrom > c.minIndex {
 		return forgotten
 	}
 	return undecided
@@ -129,7 +129,7 @@ func isRemoteID(id uint64) bool { return id&remoteBit != 0 }
 // claim, and goes through the stages that it would for a command of its own. It only never
 // proposes the command again, but tells the origin that it may.
 func (r replicaRequest) beginOutcome() {
-	r.claim = &claim{tag: r.tag, g: r.g, floor: r.index}
+	r.claim = &claim{tag: r.tag, g: r.g, minIndex: r.index}
 	r.setback = r.errorf(wire.CodeUnknownOutcome, "node %d has not learned the outcome", r.e.cfg.Self)
 	if verdict, _ := r.e.claims.judge(r.claim); verdict == wasApplied || verdict == forgotten {
 		r.giveUp(nil)

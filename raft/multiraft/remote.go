@@ -107,9 +107,9 @@ func (r remoteRequest) forwardRequest() (req forwardRequest, ready bool) {
 	if !r.clearToSend() {
 		return forwardRequest{}, false
 	}
-	var floor wire.Index
-	floor, r.until = r.e.remotes.beginAttempt(r.remote, r.leader)
-	r.claim = &claim{id: r.e.claims.newID() | remoteBit, term: r.term, floor: floor}
+	var minIndex wire.Index
+	minIndex, r.until = r.e.remotes.beginAttempt(r.remote, r.leader)
+	r.claim = &claim{id: r.e.claims.newID() | remoteBit, term: r.term, minIndex: minIndex}
 	return r.commandWith(r.claim.tag), true
 }
 
@@ -221,7 +221,7 @@ func (r remoteRequest) askMember(named wire.NodeID) {
 // question returns what a member is asked in r's stage.
 func (r remoteRequest) question() forwardRequest {
 	if r.stage == catchingUp {
-		return forwardRequest{group: r.group, op: opOutcome, data: appendFloor(nil, r.claim.floor), tag: r.claim.tag}
+		return forwardRequest{group: r.group, op: opOutcome, data: appendMinIndex(nil, r.claim.minIndex), tag: r.claim.tag}
 	}
 	return forwardRequest{group: r.group, op: opLocate, tag: tag{term: r.term}}
 }

@@ -215,7 +215,7 @@ func TestKeptResultsAreBoundedAndSpareAQuietGroup(t *testing.T) {
 	e.claims.init(0)
 	kept, busy, quiet := &e.claims.kept, &group{id: 1, e: e}, &group{id: 2, e: e}
 	find := func(g *group, index wire.Index) verdict {
-		v, _ := kept.find(&claim{id: remoteBit | uint64(index), term: 1, g: g, floor: index - 1})
+		v, _ := kept.find(&claim{id: remoteBit | uint64(index), term: 1, g: g, minIndex: index - 1})
 		return v
 	}
 	add := func(g *group, index wire.Index, value []byte) {
@@ -499,7 +499,7 @@ func TestAddedReplicaWaitsForItsLeaderAfterMostFoundersHaveLeft(t *testing.T) {
 func TestAddedReplicaWithoutALeaderRefusesAnotherNodeAtOnce(t *testing.T) {
 	for name, question := range map[string]forwardRequest{
 		"locate":  {group: 1, op: opLocate},
-		"outcome": {group: 1, op: opOutcome, data: appendFloor(nil, 100), tag: tag{id: remoteBit | 1, term: 1}},
+		"outcome": {group: 1, op: opOutcome, data: appendMinIndex(nil, 100), tag: tag{id: remoteBit | 1, term: 1}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

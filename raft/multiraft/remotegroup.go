@@ -74,9 +74,9 @@ type remoteLeader struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 
-	// floor is an index that was committed at the tick learnedAt. Each later command lies behind
+	// minIndex is an index that was committed at the tick learnedAt. Each later command lies behind
 	// it.
-	floor     wire.Index
+	minIndex  wire.Index
 	learnedAt int64
 	attempts  int // how many wait for its answer
 	// silentTicks counts for how long they have waited without a sign that it still leads.
@@ -113,13 +113,13 @@ func (s *remoteGroups) leaderOf(g *remoteGroup) *remoteLeader {
 //
 // The latest word counts, whatever its term. If it is outdated, the leader refuses the command, and
 // the member is asked again.
-func (s *remoteGroups) learn(g *remoteGroup, node wire.NodeID, term wire.Term, floor wire.Index) *remoteLeader {
+func (s *remoteGroups) learn(g *remoteGroup, node wire.NodeID, term wire.Term, minIndex wire.Index) *remoteLeader {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if l := g.leader; l == nil || l.node != node || l.term != term {
 		g.leader = &remoteLeader{node: node, term: term}
 	}
-	g.leader.floor = max(g.leader.floor, floor)
+	g.leader.minIndex = max(g.leader.minIndex, minIndex)
 	g.leader.learnedAt = s.e.ticks.Load()
 	return g.leader
 }
@@ -143,7 +143,7 @@ func (s *remoteGroups) beginAttempt(g *remoteGroup, l *remoteLeader) (wire.Index
 		g.awaited = append(g.awaited, l)
 	}
 	l.attempts++
-	return l.floor, l.ctx
+	return l.minIndex, l.ctx
 }
 
 // endAttempt notes the end of an attempt at l. applied is its result, or zero if it has failed.
@@ -152,7 +152,7 @@ func (s *remoteGroups) endAttempt(l *remoteLeader, applied Result) {
 	defer s.mu.Unlock()
 	l.attempts--
 	if applied.Index != 0 {
-		l.floor = max(l.floor, applied.Index)
+		l.minIndex = max(l.minIndex, applied.Index)
 		l.learnedAt = s.e.ticks.Load()
 		l.silentTicks = 0
 	}

@@ -97,13 +97,13 @@ func commitTerm(m *Model, e *Event) error {
 // Nor may it come from a term that had ended when the read was requested, because a later one had a
 // leader. Such an answer is right only by luck, if that leader has committed nothing yet.
 type linearizableRead struct {
-	open map[readRequest]readFloor
+	open map[readRequest]readMinIndex
 	// lastLedTerm is the highest term that has had a leader.
 	lastLedTerm wire.Term
 }
 
-// readFloor has the least index and term with which a read may be answered.
-type readFloor struct {
+// readMinIndex has the least index and term with which a read may be answered.
+type readMinIndex struct {
 	index wire.Index
 	term  wire.Term
 }
@@ -123,14 +123,14 @@ func (c *linearizableRead) observe(m *Model, e *Event) error {
 			c.lastLedTerm = max(c.lastLedTerm, e.Term)
 		}
 	case EventRead:
-		c.open[readRequest{e.Node, e.Context}] = readFloor{m.MaxCommit(), c.lastLedTerm}
+		c.open[readRequest{e.Node, e.Context}] = readMinIndex{m.MaxCommit(), c.lastLedTerm}
 	case EventCrash:
-		maps.DeleteFunc(c.open, func(q readRequest, _ readFloor) bool { return q.node == e.Node })
+		maps.DeleteFunc(c.open, func(q readRequest, _ readMinIndex) bool { return q.node == e.Node })
 	case eventGiveUp:
 		c.lastLedTerm = 0 // the survivors may never have heard of that term
 	case eventDiscard:
-		for q, floor := range c.open {
-			c.open[q] = readFloor{index: min(floor.index, e.Index)}
+		for q, minIndex := range c.open {
+			c.open[q] = readMinIndex{index: min(minIndex.index, e.Index)}
 		}
 	case EventReadDone:
 		return c.checkAnswer(m, e)
@@ -140,21 +140,21 @@ func (c *linearizableRead) observe(m *Model, e *Event) error {
 
 func (c *linearizableRead) checkAnswer(m *Model, e *Event) error {
 	q := readRequest{e.Node, e.Context}
-	floor, ok := c.open[q]
+	minIndex, ok := c.open[q]
 	delete(c.open, q)
 	switch term := m.Replica(e.Node).Now.Term; {
 	case !ok:
 		return fmt.Errorf("%s answers read %d, which nobody waits for", e.Node, e.Context)
 	case e.Err != nil:
-	case e.Index < floor.index:
+	case e.Index < minIndex.index:
 		return fmt.Errorf("%s answers read %d with index %d, and %d was committed when it was asked",
-			e.Node, e.Context, e.Index, floor.index)
+			e.Node, e.Context, e.Index, minIndex.index)
 	case e.Index > m.MaxCommit():
 		return fmt.Errorf("%s answers read %d with index %d, and only %d is committed",
 			e.Node, e.Context, e.Index, m.MaxCommit())
-	case term < floor.term:
+	case term < minIndex.term:
 		return fmt.Errorf("%s answers read %d in term %d, and term %d had a leader when it was asked",
-			e.Node, e.Context, term, floor.term)
+			e.Node, e.Context, term, minIndex.term)
 	}
 	return nil
 }

@@ -39,7 +39,7 @@ func Checkers() []Checker {
 		{"I2 vote durability", voteDurability{}.observe},
 		{"I16 single vote", singleVote{}.observe},
 		{"I8 acknowledgement durability", ackDurability},
-		{"I14 linearizable read", (&linearizableRead{open: map[readRequest]readFloor{}}).observe},
+		{"I14 linearizable read", (&linearizableRead{open: map[readRequest]readMinIndex{}}).observe},
 		{"I13 only voters campaign", onlyVotersCampaign{}.observe},
 		{"I13 changes applied before a campaign", changesAppliedBeforeCampaign},
 		{"I21 rebuilt replica", rebuiltReplica},

@@ -12,14 +12,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// When the backup returns to a place, each keyspace gets a new base there. One that was deleted or
-// replaced in the meantime gets none, so its history looks complete although it may lack the last
-// writes. The saved catalogs show that: the backup has left a place between the last catalog that
-// has the keyspace, and the next.
+// When the backup returns to a location, each keyspace gets a new base there. One that was deleted
+// or replaced in the meantime gets none, so its history looks complete although it may lack the
+// last writes. The saved catalogs show that: the backup has left a location between the last
+// catalog that has the keyspace, and the next.
 
-// Absence is a time in which the backup was not at a place.
+// Absence is a time in which the backup was not at a location.
 type Absence struct {
-	// Elsewhere has the places at which it was instead. It is empty if the backup was stopped.
+	// Elsewhere has the locations at which it was instead. It is empty if the backup was stopped.
 	Elsewhere []catalog.FormerBackup
 }
 
@@ -29,10 +29,10 @@ func (a *Absence) Describe(name string) string {
 		return fmt.Sprintf("%s was deleted or replaced while the backup was stopped, so this state may lack its last writes", name)
 	}
 	var flags []string
-	for _, place := range slices.Backward(a.Elsewhere) {
-		from := textutil.Command{"--from", place.To}
-		if place.Endpoint != "" {
-			from = append(from, "--s3-endpoint", place.Endpoint)
+	for _, location := range slices.Backward(a.Elsewhere) {
+		from := textutil.Command{"--from", location.To}
+		if location.Endpoint != "" {
+			from = append(from, "--s3-endpoint", location.Endpoint)
 		}
 		flags = append(flags, from.String())
 	}
@@ -62,12 +62,12 @@ func (a *account) absenceAtEnd(ctx context.Context, id wire.GroupID) (*Absence, 
 		return nil, err
 	}
 
-	left := slices.DeleteFunc(slices.Clone(next.FormerBackups()), func(place catalog.FormerBackup) bool {
-		return slices.Contains(last.FormerBackups(), place)
+	left := slices.DeleteFunc(slices.Clone(next.FormerBackups()), func(location catalog.FormerBackup) bool {
+		return slices.Contains(last.FormerBackups(), location)
 	})
 	if len(left) == 0 {
 		return nil, nil
 	}
-	isHere := func(place catalog.FormerBackup) bool { return isAt(next.Backup(), place.To, place.Endpoint) }
+	isHere := func(location catalog.FormerBackup) bool { return isAt(next.Backup(), location.To, location.Endpoint) }
 	return &Absence{Elsewhere: slices.DeleteFunc(left, isHere)}, nil
 }

@@ -70,7 +70,8 @@ func (q question) selects(name string) bool {
 //   - A loss is part of the account, in a form that no reader can overlook. A lost end is a
 //     watermark beyond the end of its chain, a lost snapshot is a piece that cannot be read, and a
 //     keyspace that has lost all its data is a history without a base.
-//   - The histories of a name are in the order in which their groups have had it (see holders.go).
+//   - The histories of a name are in the order in which their groups have had it (see
+//     nameowners.go).
 type account struct {
 	*Reader
 	question
@@ -199,7 +200,7 @@ func (a *account) disagreements() (groups []wire.GroupID, lastUpload int64) {
 	for _, history := range a.histories {
 		id := history.id()
 		uploaded[id.Group] = true
-		if standingOf(a.newest.View, id) == laterHolder {
+		if ownershipOf(a.newest.View, id) == laterOwner {
 			groups = append(groups, id.Group)
 			lastUpload = max(lastUpload, history.began())
 		} else if g, _ := a.newest.FindGroup(id.Group); history.findEnd().revision < g.Last.Revision {
@@ -245,8 +246,8 @@ func (r *Reader) readAccount(ctx context.Context, q question) (a *account, err e
 		if err == nil && len(q.names) > 0 {
 			err = a.readHistories(ctx)
 		}
-		if err == nil && a.mayLackPacksBelowFloor() {
-			r.ignoresFloor = true
+		if err == nil && a.mayMissSortedPacks() {
+			r.ignoresSortedUpTo = true
 			a.histories = nil
 			err = a.readHistories(ctx)
 		}
@@ -272,9 +273,9 @@ func (r *Reader) readGroups(ctx context.Context, q question) (*account, error) {
 
 // listGroups sets a.groups, a.catalogs and a.onlyNewest.
 func (a *account) listGroups(ctx context.Context, need scope) error {
-	folder := records.SnapshotsFolder(a.lifeID, wire.MetadataGroup)
+	folder := records.SnapshotsFolder(a.timelineID, wire.MetadataGroup)
 	if a.allGroups {
-		folder = records.GroupsFolder(a.lifeID)
+		folder = records.GroupsFolder(a.timelineID)
 	}
 	a.groups, a.usedInventory = map[wire.GroupID]*keyspaceHistory{}, false
 	err := a.eachSnapshotHistory(ctx, folder, need, func(history *keyspaceHistory) error {
@@ -386,7 +387,7 @@ func (a *account) readHistories(ctx context.Context) error {
 	if a.group != 0 {
 		a.histories = slices.DeleteFunc(a.histories, func(h *keyspaceHistory) bool { return h.id().Group != a.group })
 	}
-	err := a.sortByHolder(ctx, a.histories)
+	err := a.sortByOwner(ctx, a.histories)
 	a.backdateVanished()
 	return err
 }
@@ -401,7 +402,7 @@ func (a *account) listUnannounced(ctx context.Context) error {
 	var folders []string
 	for g := range a.newest.Live() {
 		if isPermanentKeyspace(g) && a.selects(g.Name) && known[records.HistoryID{Name: g.Name, Group: g.ID}] == nil {
-			folders = append(folders, records.HistoryID{Name: g.Name, Group: g.ID}.Folder(a.lifeID))
+			folders = append(folders, records.HistoryID{Name: g.Name, Group: g.ID}.Folder(a.timelineID))
 		}
 	}
 	listed, err := a.listPieces(ctx, folders)
@@ -411,7 +412,7 @@ func (a *account) listUnannounced(ctx context.Context) error {
 
 // addVanished accounts for the keyspaces that the records name, but of which no data is left. Each
 // gets a marker of its beginning, as if the retention had removed its bases. No reader then takes
-// an earlier keyspace of the name in its place.
+// an earlier keyspace of the name in its location.
 func (a *account) addVanished(ctx context.Context) error {
 	a.vanished = map[records.HistoryID]bool{}
 	known, expiry := a.byID(), a.newExpiryCheck(a.newest.View)
@@ -420,7 +421,7 @@ func (a *account) addVanished(ctx context.Context) error {
 		if id.Name == "" || !a.selects(id.Name) || (history != nil && history.hasData()) {
 			continue
 		}
-		recorded := &keyspaceHistory{a.recorded.pieces(a.lifeID, id)}
+		recorded := &keyspaceHistory{a.recorded.pieces(a.timelineID, id)}
 		if len(recorded.history()) == 0 {
 			continue
 		}

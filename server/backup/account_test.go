@@ -99,8 +99,8 @@ func TestEveryInventoryProvesALostEnd(t *testing.T) {
 		c.expectLoss(g, true)
 
 		// One damaged part takes nothing from the others.
-		key := records.NewPartKey(to.lifeID)
-		check(t, putPart(t.Context(), to.bucket, to.lifeID, key, records.InventoryPart{}))
+		key := records.NewPartKey(to.timelineID)
+		check(t, putPart(t.Context(), to.bucket, to.timelineID, key, records.InventoryPart{}))
 		check(t, os.Truncate(filepath.Join(c.source.URL, key), 50))
 		c.expectLoss(g, true)
 	})
@@ -167,7 +167,7 @@ func TestVerifyFindsLostSnapshots(t *testing.T) {
 		run := &auditRun{view: s.host.View(), stored: map[wire.GroupID]bool{}, ends: map[records.HistoryID]listedEnd{}}
 		run.ends[records.HistoryID{}] = a.groups[wire.MetadataGroup].end()
 		next := newInventory()
-		check(t, run.rememberLost(t.Context(), readerOf(to.bucket, to.lifeID), next, a.recorded))
+		check(t, run.rememberLost(t.Context(), readerOf(to.bucket, to.timelineID), next, a.recorded))
 		if got, want := next.end(records.HistoryID{}), a.recorded.end(records.HistoryID{}); got != want {
 			t.Errorf("the next inventory has the catalog up to %d, want %d", got, want)
 		}
@@ -198,7 +198,7 @@ func TestLatestStateNeedsNoSnapshotOfADeletedGroup(t *testing.T) {
 func (c *cluster) sortAndLoseThePart() {
 	c.remove(c.added("inventory/*", func() {
 		to := c.openTarget()
-		packs, err := listPacks(c.t.Context(), to.bucket, to.lifeID)
+		packs, err := listPacks(c.t.Context(), to.bucket, to.timelineID)
 		check(c.t, err)
 		_, err = (&batch{limit: maxSpoolBytes}).sort(c.t.Context(), to, c.dir, packs)
 		check(c.t, err)
@@ -305,7 +305,7 @@ func TestVerifyFindsNoGapBesideADeletion(t *testing.T) {
 		r, done := c.reader(), false
 		// After the packs are listed, a new one arrives, and then the keyspace is deleted.
 		ctx := testprobe.WithBucketHook(t.Context(), func(key string) {
-			if key == records.KeyspacesFolder(r.lifeID, "") && !done {
+			if key == records.KeyspacesFolder(r.timelineID, "") && !done {
 				done = true
 				c.putAndShip(g, "in a new pack")
 				c.setBucketUp(false)
@@ -411,7 +411,7 @@ func TestAuditKeepsAPartThatItCouldNotRead(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		c.createBackedUp("a")
 		to := c.openTarget()
-		parts, err := listInventory(t.Context(), to.bucket, to.lifeID)
+		parts, err := listInventory(t.Context(), to.bucket, to.timelineID)
 		check(t, err)
 		to.bucket = withholdingBucket{to.bucket, parts[0].Key}
 		check(t, c.nodes[1].audit(t.Context(), to))

@@ -96,17 +96,17 @@ func (r *auditResult) isComplete() bool {
 // names with pieces from two different clusters.
 func (s *Shipper) audit(ctx context.Context, t *target) error {
 	run := s.beginAudit(ctx, t)
-	reader := readerOf(t.bucket, t.lifeID)
+	reader := readerOf(t.bucket, t.timelineID)
 	nextInventory := newInventory()
 	// The new inventory replaces only the inventory objects that exist before the folder is listed.
-	parts, err := listInventory(ctx, t.bucket, t.lifeID)
+	parts, err := listInventory(ctx, t.bucket, t.timelineID)
 	if err != nil {
 		return err
 	}
 	nextInventory.replaces = parts
 
 	archives, ctx := newArchiveSearch(ctx, t.bucket)
-	run.mixtures.reader = readerOf(t.bucket, t.lifeID)
+	run.mixtures.reader = readerOf(t.bucket, t.timelineID)
 	run.formerMixtures.reader = run.mixtures.reader
 	err = reader.eachGroup(ctx, wholeHistory, func(history *keyspaceHistory) error {
 		nextInventory.add(history.pieces...)
@@ -181,14 +181,14 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 		return !run.stored[g] && isDeleted(run.view, g)
 	})
 	_, err = s.register(ctx, t)
-	err = errors.Join(err, nextInventory.store(ctx, t.bucket, t.lifeID), s.putWatermarks(ctx, t, watermarks))
+	err = errors.Join(err, nextInventory.store(ctx, t.bucket, t.timelineID), s.putWatermarks(ctx, t, watermarks))
 	if err != nil {
 		return err
 	}
 	// An intent is a small object that announces an upload which the inventory does not list yet.
 	// Delete the intents that the new inventory covers, and the objects that held the previous
 	// watermarks.
-	intents, err := listIntents(ctx, t.bucket, t.lifeID, "")
+	intents, err := listIntents(ctx, t.bucket, t.timelineID, "")
 	return errors.Join(err, nextInventory.deleteFulfilled(ctx, t, intents), t.bucket.Delete(ctx, uploaded.markKeys))
 }
 

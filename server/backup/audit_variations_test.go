@@ -54,7 +54,7 @@ func TestLostChangesAreShippedAgainFromTheLog(t *testing.T) {
 }
 
 // Objects vanish and all nodes crash under load. The newest state comes back in the same
-// life, and no moment restores wrongly.
+// timeline, and no moment restores wrongly.
 func TestBackupBecomesCompleteAgain(t *testing.T) {
 	for seed := range uint64(testenv.Rounds(9)) {
 		simulate(t, 1+2*int(seed%2), func(t *testing.T, c *cluster) {
@@ -75,7 +75,7 @@ func TestBackupBecomesCompleteAgain(t *testing.T) {
 			}
 
 			c.wait(time.Minute)
-			c.lives(1)
+			c.timelines(1)
 			c.expect("a", Moment{}, past[len(past)-1])
 			for _, m := range past {
 				got, err := c.restored("a", Moment{Time: m.time})
@@ -197,7 +197,7 @@ func TestForkMarkerSurvivesARestart(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		c.threeRuns(catalog.Backup{})
 		r := c.reader()
-		check(t, r.bucket.Put(t.Context(), records.ForksFolder(r.lifeID)+"1", strings.NewReader("")))
+		check(t, r.bucket.Put(t.Context(), records.ForksFolder(r.timelineID)+"1", strings.NewReader("")))
 		c.startAll()
 		for range 3 * shipInterval / pollInterval {
 			c.wait(pollInterval)
@@ -205,6 +205,6 @@ func TestForkMarkerSurvivesARestart(t *testing.T) {
 				t.Fatalf("beginning a life is no failure, but status has %v", c.findings())
 			}
 		}
-		c.lives(2)
+		c.timelines(2)
 	})
 }

@@ -374,7 +374,7 @@ func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID)
 
 	if id != wire.MetadataGroup {
 		tied := s.tiesOfSnapshot(e)
-		key = e.Key(t.lifeID)
+		key = e.Key(t.timelineID)
 		err = t.putPiece(ctx, e, func(w *records.ObjectWriter) error { return w.Add(e, tied, export) })
 	} else {
 		tied := records.Ties{Parent: s.parentOfCatalog()}

@@ -49,7 +49,7 @@ func (c *cluster) copyBucket() *Reader {
 	check(c.t, err)
 	v = v.with(nil)
 	v.complete = true
-	check(c.t, v.store(c.t.Context(), r.bucket, r.lifeID))
+	check(c.t, v.store(c.t.Context(), r.bucket, r.timelineID))
 	return copied.reader()
 }
 
@@ -71,7 +71,7 @@ func TestReadersReportNoLossBesideAChange(t *testing.T) {
 				return err
 			},
 			"a sorting": func(r *Reader) error {
-				return s.sortPacks(t.Context(), &target{lifeID: r.lifeID, bucket: r.bucket})
+				return s.sortPacks(t.Context(), &target{timelineID: r.timelineID, bucket: r.bucket})
 			},
 		}
 		for what, change := range changes {

@@ -115,7 +115,7 @@ func (c *cluster) expectCatalogsOf(jobs map[string]time.Time) {
 
 // The whole catalog that ends a run has nothing that a survivor lacks, whatever group 0 has logged
 // since the last change.
-func TestRecoveryAfterTheEndOfARunKeepsTheLife(t *testing.T) {
+func TestRecoveryAfterTheEndOfARunKeepsTheTimeline(t *testing.T) {
 	for name, meanwhile := range map[string]func(*cluster){
 		"nothing else happens": func(*cluster) {},
 		"an election":          (*cluster).elect,
@@ -141,8 +141,8 @@ func TestRecoveryAfterTheEndOfARunKeepsTheLife(t *testing.T) {
 				c.start(3)
 				c.recoverWithout([]flotilla.NodeID{1, 2})
 				s := c.nodes[3]
-				if view := s.host.View(); view.Backup().Life != "" || !s.isReconciled(view) {
-					t.Errorf("the backup is in life %q, with the findings %v", view.Backup().Life, c.findings())
+				if view := s.host.View(); view.Backup().Timeline != "" || !s.isReconciled(view) {
+					t.Errorf("the backup is in life %q, with the findings %v", view.Backup().Timeline, c.findings())
 				}
 			})
 		})

@@ -10,11 +10,11 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// A recovery of group 0 must begin a new life of the backup if the folder has a catalog from a log
-// index that the survivors have not reached (see lostAt). The nodes cannot decrypt that catalog, to
-// see whether it differs from theirs. So a catalog must not be saved again at a later index unless
-// it has changed. A new coordinator would do just that, and typically while the nodes are failing
-// one after another.
+// A recovery of group 0 must begin a new timeline of the backup if the folder has a catalog from a
+// log index that the survivors have not reached (see lostAt). The nodes cannot decrypt that
+// catalog, to see whether it differs from theirs. So a catalog must not be saved again at a later
+// index unless it has changed. A new coordinator would do just that, and typically while the nodes
+// are failing one after another.
 //
 // Therefore the coordinator stores a digest with each catalog, by which its successor recognizes
 // that there is nothing to save. The digest covers the key of the snapshot, so it matches no later
@@ -42,17 +42,17 @@ func (t *target) putCatalogDigest(ctx context.Context, key string, view *catalog
 	if err != nil {
 		return err
 	}
-	return putNamed(ctx, t.bucket, records.CatalogDigestKey(t.lifeID), digest)
+	return putNamed(ctx, t.bucket, records.CatalogDigestKey(t.timelineID), digest)
 }
 
 // findCatalog returns the newest saved catalog, if its object is known to be intact, and to hold
 // view. It reports false after any error, because saving the catalog again is always safe.
 func (t *target) findCatalog(ctx context.Context, view *catalog.View) (_ piece, found bool) {
-	stored, err := fetch(ctx, t.bucket, records.CatalogDigestKey(t.lifeID), 0, sha256.Size)
+	stored, err := fetch(ctx, t.bucket, records.CatalogDigestKey(t.timelineID), 0, sha256.Size)
 	if err != nil {
 		return piece{}, false
 	}
-	r := readerOf(t.bucket, t.lifeID)
+	r := readerOf(t.bucket, t.timelineID)
 	newest, found, err := r.newestSnapshot(ctx, wire.MetadataGroup)
 	if err != nil || !found {
 		return piece{}, false

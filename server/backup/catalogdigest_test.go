@@ -16,7 +16,7 @@ import (
 )
 
 // The coordinator stops first, so its successor has later log indexes of group 0.
-func TestRecoveryThatLosesNothingKeepsTheLife(t *testing.T) {
+func TestRecoveryThatLosesNothingKeepsTheTimeline(t *testing.T) {
 	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")
 		early := c.writeAndExpect(g, "early")
@@ -40,8 +40,8 @@ func TestRecoveryThatLosesNothingKeepsTheLife(t *testing.T) {
 		c.recoverWithout(gone)
 
 		s := c.nodes[survivor]
-		if view := s.host.View(); view.Backup().Life != "" || !s.isReconciled(view) || c.findings() != nil {
-			t.Errorf("the backup is in life %q, with the findings %v", view.Backup().Life, c.findings())
+		if view := s.host.View(); view.Backup().Timeline != "" || !s.isReconciled(view) || c.findings() != nil {
+			t.Errorf("the backup is in life %q, with the findings %v", view.Backup().Timeline, c.findings())
 		}
 		c.expect("a", Moment{Time: early.time}, early)
 	})

@@ -141,8 +141,8 @@ type readAnchorResult struct {
 // last usable catalog would download a damaged anchor for each diff of its run.
 func (r *Reader) readAnchor(ctx context.Context, diff records.CatalogDiff) (catalogFile, error) {
 	catalogs := records.HistoryID{Group: wire.MetadataGroup}
-	p := pieceOf(r.lifeID, catalogs, diff.Anchor)
-	p.spare = pieceOf(r.lifeID, catalogs, diff.Spare).object
+	p := pieceOf(r.timelineID, catalogs, diff.Anchor)
+	p.spare = pieceOf(r.timelineID, catalogs, diff.Spare).object
 
 	read := readAnchorResult{key: p.object.Key}
 	if i := slices.IndexFunc(r.anchors, func(a readAnchorResult) bool { return a.key == read.key }); i >= 0 {

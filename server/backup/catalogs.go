@@ -109,7 +109,7 @@ func (r *Reader) checkNoneLostBetween(before, after savedCatalog) error {
 	cause := fmt.Errorf("%w, so what was deleted comes back without its trust and settings; "+
 		"that catalog was saved between %s and %s",
 		errCatalogLost, formatTime(before.savedAt), formatTime(after.savedAt))
-	return &pieceError{error: &ObjectError{records.SnapshotsFolder(r.lifeID, wire.MetadataGroup), cause}}
+	return &pieceError{error: &ObjectError{records.SnapshotsFolder(r.timelineID, wire.MetadataGroup), cause}}
 }
 
 // lastCatalog returns the newest usable catalog among the snapshots, and the errors of the newer
@@ -157,7 +157,7 @@ func (p *plan) catalogAt(ctx context.Context, snapshots []piece, at time.Time) (
 	if deletionMark(before.View) == deletionMark(after.View) && hasFurtherGroups(after.View, before.View) {
 		for i := range after.Groups {
 			if earlier, found := before.FindGroup(after.Groups[i].ID); found {
-				after.Groups[i].Wishes = earlier.Wishes
+				after.Groups[i].Settings = earlier.Settings
 			}
 		}
 		return after, faults, nil

@@ -38,8 +38,8 @@ func TestARestoreToATimeHasTheSettingsOfThatTime(t *testing.T) {
 				c.setBucketUp(true)
 				set("2h")
 
-				if row, _ := c.plannedAt(at).catalog.FindGroup(g); row.Wishes.HistorySeconds != 24*60*60 {
-					t.Errorf("the restored keyspace has the settings %+v", row.Wishes)
+				if row, _ := c.plannedAt(at).catalog.FindGroup(g); row.Settings.HistorySeconds != 24*60*60 {
+					t.Errorf("the restored keyspace has the settings %+v", row.Settings)
 				}
 			})
 		})

@@ -41,8 +41,8 @@ type catalogWriter struct {
 
 // catalogRun is the state of the run to which the newest catalog belongs.
 type catalogRun struct {
-	series uint64
-	life   wire.ClusterID
+	series   uint64
+	timeline wire.ClusterID
 	// anchors begins with the whole catalog, and each further one is a diff of the one before it.
 	// It is never empty.
 	anchors  []anchor
@@ -68,7 +68,7 @@ func runLength(keep time.Duration) time.Duration { return min(keep/4, 24*time.Ho
 
 // belongsTo reports whether run, which may be nil, was saved to t.
 func (run *catalogRun) belongsTo(t *target) bool {
-	return run != nil && run.series == t.settings.Series && run.life == t.lifeID
+	return run != nil && run.series == t.settings.Series && run.timeline == t.timelineID
 }
 
 // isOver reports whether the run may get no further diff at the time now, in Unix milliseconds.
@@ -99,8 +99,8 @@ func (w *catalogWriter) takeOver(ctx context.Context, t *target, newest piece) b
 	// The job must have time left to save the catalog instead.
 	ctx, cancel := context.WithTimeout(ctx, jobTimeout/2)
 	defer cancel()
-	r := readerOf(t.bucket, t.lifeID)
-	snapshots, err := r.listPieces(ctx, []string{records.WholeCatalogPrefix(t.lifeID, newest.From)})
+	r := readerOf(t.bucket, t.timelineID)
+	snapshots, err := r.listPieces(ctx, []string{records.WholeCatalogPrefix(t.timelineID, newest.From)})
 	if err == nil && len(snapshots) == 0 {
 		// A directory lists nothing for a part of a name.
 		snapshots, err = r.findSnapshots(ctx, wire.MetadataGroup, wholeHistory)
@@ -112,7 +112,7 @@ func (w *catalogWriter) takeOver(ctx context.Context, t *target, newest piece) b
 	}
 	w.run.Store(&catalogRun{
 		series:   t.settings.Series,
-		life:     t.lifeID,
+		timeline: t.timelineID,
 		anchors:  []anchor{{piece: whole}},
 		hasDiffs: true,
 		newest:   newest.To,
@@ -131,7 +131,7 @@ func (w *catalogWriter) checkAnchors(ctx context.Context, t *target) (intact boo
 	if !run.belongsTo(t) || (!run.hasDiffs && run.isOver(t, time.Now().UnixMilli())) {
 		return true, nil
 	}
-	r := readerOf(t.bucket, t.lifeID)
+	r := readerOf(t.bucket, t.timelineID)
 	for _, o := range objectsOf(run.anchors) {
 		if intact, err := r.isIntact(ctx, o); err != nil {
 			return false, err
@@ -172,7 +172,7 @@ func (w *catalogWriter) put(
 	}
 
 	was := w.run.Load()
-	run := &catalogRun{series: t.settings.Series, life: t.lifeID, newest: e.To, anchors: was.anchorsFor(ctx, t, e)}
+	run := &catalogRun{series: t.settings.Series, timeline: t.timelineID, newest: e.To, anchors: was.anchorsFor(ctx, t, e)}
 	content := file
 	e.From = e.To
 	if len(run.anchors) > 0 {
@@ -273,5 +273,5 @@ func putSnapshot(
 		stored.To, w.Out = w.Out, &stored
 		return w.AddSmall(e, tied, content)
 	})
-	return bucket.Object{Key: e.Key(t.lifeID), Size: stored.N}, err
+	return bucket.Object{Key: e.Key(t.timelineID), Size: stored.N}, err
 }

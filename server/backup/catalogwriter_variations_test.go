@@ -243,7 +243,7 @@ func (c *cluster) newWriterRig() *writerRig {
 	rig := &writerRig{t: c.t, view: *host.View(), state: header.State, sums: map[wire.Index][32]byte{}}
 	rig.view.Groups = slices.Clone(rig.view.Groups)
 	rig.to = &target{bucket: b, settings: catalog.Backup{KeepSeconds: 30 * 24 * 3600}}
-	rand.Read(rig.to.lifeID[:])
+	rand.Read(rig.to.timelineID[:])
 	return rig
 }
 
@@ -275,7 +275,7 @@ func (rig *writerRig) save() error {
 
 // expectReadable checks every step-th of the stored catalogs, and returns the size of all.
 func (rig *writerRig) expectReadable(step int) (size int64) {
-	r := readerOf(rig.to.bucket, rig.to.lifeID)
+	r := readerOf(rig.to.bucket, rig.to.timelineID)
 	snapshots, err := r.findSnapshots(rig.t.Context(), wire.MetadataGroup, wholeHistory)
 	check(rig.t, err)
 	for i, p := range snapshots {

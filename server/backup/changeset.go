@@ -220,7 +220,7 @@ func (c *ChangeSet) list(ctx context.Context) error {
 		for w, err := range machine.WrittenIn(keys, q.First, q.Last) {
 			change := KeyChange{Key: w.Key, Before: w.Before, After: w.After}
 			if err == nil && q.First == q.Last && change.IsDeletion() && w.Before.Lease != 0 {
-				change.EndsLease, err = c.state.lacksLease(w.Before.Lease)
+				change.EndsLease, err = c.state.isMissingLease(w.Before.Lease)
 			}
 			if err := cmp.Or(err, ctx.Err(), c.changes.Add(change)); err != nil {
 				return err
@@ -234,7 +234,7 @@ func (c *ChangeSet) list(ctx context.Context) error {
 	return c.changes.Flush()
 }
 
-func (s *State) lacksLease(id int64) (bool, error) {
+func (s *State) isMissingLease(id int64) (bool, error) {
 	next, err := s.machine.LeasesFrom(id, 1)
 	return len(next) == 0 || next[0].ID != id, err
 }

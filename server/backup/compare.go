@@ -25,23 +25,23 @@ import (
 // the backup (internal/host/recovery/DESIGN.md#comparing-with-the-backup). The comparison reads no
 // data, only listings and the indexes of objects, and so needs no private key.
 //
-// A life is one history of the cluster, with a folder of its own in the bucket. The recovery itself
-// may have begun a new life already. A group without a quorum is not shipped to the new life, so
-// the newest life that has anything of a keyspace has its newest state.
+// A timeline is one history of the cluster, with a folder of its own in the bucket. The recovery
+// itself may have begun a new timeline already. A group without a quorum is not shipped to the new
+// timeline, so the newest timeline that has anything of a keyspace has its newest state.
 //
 // A group's history is stored in pieces: full states (a base or a snapshot) and runs of commands
 // (changes). A piece's extent says what it covers: To is its last log index, and Last the time of
-// that. A piece is an object of its own, or a part of a pack. A life also has a watermark for each
-// keyspace, which records up to which index it was once complete.
+// that. A piece is an object of its own, or a part of a pack. A timeline also has a watermark for
+// each keyspace, which records up to which index it was once complete.
 //
-// listLives finds each group's end in the lives: the piece that reaches the highest log index.
-// findCopies then checks whether a survivor's log has that end. If none has, the backup's copy
-// is Ahead.
+// listTimelines finds each group's end in the timelines: the piece that reaches the highest log
+// index. findCopies then checks whether a survivor's log has that end. If none has, the backup's
+// copy is Ahead.
 //
 // If group 0 was recovered too, the catalog may have lost its last changes. The catalog records
 // each such recovery as a fork. The backup may then have keyspaces that the lost changes have
 // created or restored, and lostKeyspaces finds those. Of two keyspaces with the same name, the one
-// that has got it later is the "successor" (see holders.go).
+// that has got it later is the "successor" (see nameowners.go).
 
 const (
 	// reachTimeout is how long the first listing of a comparison may take. A bucket that hangs must
@@ -49,28 +49,28 @@ const (
 	reachTimeout = 2 * shipInterval
 	// fewNames is the number of keyspaces up to which their folders are listed one by one.
 	fewNames = 4
-	// livesAtOnce is the number of lives that a comparison lists concurrently.
-	livesAtOnce = 4
+	// timelinesAtOnce is the number of timelines that a comparison lists concurrently.
+	timelinesAtOnce = 4
 )
 
-// groupEnd is the end of one group's history in one life.
+// groupEnd is the end of one group's history in one timeline.
 type groupEnd struct {
 	last piece
-	// holder places the group among those of its name.
-	holder holder
+	// nameOwner places the group among those of its name.
+	owner nameOwner
 	// revision is the highest revision of all the group's pieces. deleted is true if the backup has
 	// recorded that the group was deleted.
 	revision int64
 	deleted  bool
 }
 
-// lifeEnds records where each group's history ends in one life. earlier is false for the
-// present life.
-type lifeEnds struct {
+// timelineEnds records where each group's history ends in one timeline. earlier is false for the
+// present timeline.
+type timelineEnds struct {
 	*Reader
 	earlier bool
-	// forks are the recoveries of group 0 that must be checked, because this life may have catalog
-	// changes that they have lost.
+	// forks are the recoveries of group 0 that must be checked, because this timeline may have
+	// catalog changes that they have lost.
 	forks      []catalog.Fork
 	watermarks watermarks
 	// byName maps each keyspace name to the ends of the groups that have had it, oldest first.
@@ -96,15 +96,16 @@ func (s survivors) hasOutlived(view *catalog.View, end groupEnd) bool {
 	return view.Recovery().Index != 0 && wasRaised && s.revision > end.revision
 }
 
-// comparison is the listing of the backup that a recovery works from. lives has the present life
-// first, and then the earlier ones from the newest to the oldest.
+// comparison is the listing of the backup that a recovery works from. lives has the present
+// timeline first, and then the earlier ones from the newest to the oldest.
 type comparison struct {
-	view  *catalog.View
-	lives []*lifeEnds
+	view      *catalog.View
+	timelines []*timelineEnds
 	// shipped says how far each group was shipped, as this node knew it before the listing.
 	shipped map[wire.GroupID]position
 	// settings say which place was listed. elsewhere is true if that is not the cluster's own (see
-	// namedplace.go). All its lives then count as earlier ones, since the cluster ships to none.
+	// namedlocation.go). All its timelines then count as earlier ones, since the cluster ships to
+	// none.
 	settings  catalog.Backup
 	elsewhere bool
 }
@@ -117,7 +118,7 @@ type comparison struct {
 // It reads the backup at the location named, or the cluster's own if that is zero.
 func (s *Shipper) Compare(
 	ctx context.Context,
-	named ops.BackupPlace,
+	named ops.BackupLocation,
 	groups []ops.Remains,
 ) (ops.BackupComparison, error) {
 	var list []survivors
@@ -167,34 +168,35 @@ func (s *Shipper) tooSlow(b catalog.Backup) error {
 	return fmt.Errorf("node %d cannot read %s in time", s.host.NodeID(), b.To)
 }
 
-// readLives lists the lives of a backup, and then calls read. The listing must answer within
-// listTimeout. readLives returns before ctx ends even if a directory hangs, so that its caller has
-// time to report that the backup cannot be read. After an error, read may still be running.
-func (s *Shipper) readLives(
+// readTimelines lists the timelines of a backup, and then calls read. The listing must answer
+// within listTimeout. readTimelines returns before ctx ends even if a directory hangs, so that its
+// caller has time to report that the backup cannot be read. After an error, read may still be
+// running.
+func (s *Shipper) readTimelines(
 	ctx context.Context,
 	b catalog.Backup,
 	listTimeout time.Duration,
-	read func(context.Context, *target, map[wire.ClusterID]foundLife) error,
+	read func(context.Context, *target, map[wire.ClusterID]foundTimeline) error,
 ) error {
-	return s.readPlace(ctx, b, listTimeout, func(ctx context.Context, t *target, lives map[wire.ClusterID]foundLife) error {
-		if _, registered := lives[t.lifeID]; !registered && len(earlierLives(lives, t.lifeID)) == 0 {
-			// Neither this life nor an earlier one is announced in the bucket. If nothing was
+	return s.readLocation(ctx, b, listTimeout, func(ctx context.Context, t *target, timelines map[wire.ClusterID]foundTimeline) error {
+		if _, registered := timelines[t.timelineID]; !registered && len(earlierTimelines(timelines, t.timelineID)) == 0 {
+			// Neither this timeline nor an earlier one is announced in the bucket. If nothing was
 			// shipped either, that is an error, since the location may be a mount point without
 			// its volume.
-			if has, err := hasHistory(ctx, t.bucket, t.lifeID); !has {
+			if has, err := hasHistory(ctx, t.bucket, t.timelineID); !has {
 				return cmp.Or(err, errors.New("it has nothing of this cluster"))
 			}
 		}
-		return read(ctx, t, lives)
+		return read(ctx, t, timelines)
 	})
 }
 
-// readPlace is readLives for a place that need not have anything of this cluster.
-func (s *Shipper) readPlace(
+// readLocation is readTimelines for a location that need not have anything of this cluster.
+func (s *Shipper) readLocation(
 	ctx context.Context,
 	b catalog.Backup,
 	listTimeout time.Duration,
-	read func(context.Context, *target, map[wire.ClusterID]foundLife) error,
+	read func(context.Context, *target, map[wire.ClusterID]foundTimeline) error,
 ) error {
 	ctx, cancel := withTimeToAnswer(ctx)
 	defer cancel()
@@ -210,12 +212,12 @@ func (s *Shipper) readPlace(
 			}
 			defer t.close()
 
-			lives, err := findLives(ctx, t.bucket)
+			timelines, err := findTimelines(ctx, t.bucket)
 			silence.Stop()
 			if err != nil {
 				return err
 			}
-			return read(ctx, t, lives)
+			return read(ctx, t, timelines)
 		})
 	}()
 	select {
@@ -230,16 +232,17 @@ func (s *Shipper) readPlace(
 	return s.tooSlow(b)
 }
 
-// listLives fills c.lives and c.shipped. found has the lives in the bucket. It skips the listing of
-// a life if all groups were found in newer lives and the life has no forks to check.
-func (s *Shipper) listLives(
+// listTimelines fills c.lives and c.shipped. found has the timelines in the bucket. It skips the
+// listing of a timeline if all groups were found in newer lives and the timeline has no forks to
+// check.
+func (s *Shipper) listTimelines(
 	ctx context.Context,
 	t *target,
 	c *comparison,
-	found map[wire.ClusterID]foundLife,
+	found map[wire.ClusterID]foundTimeline,
 	groups []survivors,
 ) error {
-	ids := append([]wire.ClusterID{t.lifeID}, earlierLives(found, t.lifeID)...)
+	ids := append([]wire.ClusterID{t.timelineID}, earlierTimelines(found, t.timelineID)...)
 	// The tracker knows how far each group was shipped. syncSeries first makes it catch up with any
 	// change of the backup's settings, so that it reports nothing about a former destination.
 	s.syncSeries()
@@ -262,19 +265,19 @@ func (s *Shipper) listLives(
 	}
 
 	for i, id := range ids {
-		c.lives = append(c.lives, &lifeEnds{
+		c.timelines = append(c.timelines, &timelineEnds{
 			Reader:  readerOf(t.bucket, id),
 			earlier: i > 0 || c.elsewhere,
 			byName:  map[string][]groupEnd{},
 		})
 	}
-	err := eachLifeConcurrently(ctx, c.lives, func(ctx context.Context, life *lifeEnds) error {
-		return life.findForksToCheck(ctx, forks)
+	err := eachTimelineConcurrently(ctx, c.timelines, func(ctx context.Context, timeline *timelineEnds) error {
+		return timeline.findForksToCheck(ctx, forks)
 	})
 	if err != nil {
 		return err
 	}
-	if err := s.listNeededLives(ctx, c, groups); err != nil {
+	if err := s.listNeededTimelines(ctx, c, groups); err != nil {
 		return err
 	}
 
@@ -284,71 +287,72 @@ func (s *Shipper) listLives(
 	return nil
 }
 
-// eachLifeConcurrently calls do for each of the lives, and returns the first error. Each life has a
-// Reader and a folder of its own, so their requests need no order.
-func eachLifeConcurrently(ctx context.Context, lives []*lifeEnds, do func(context.Context, *lifeEnds) error) error {
+// eachTimelineConcurrently calls do for each of the timelines, and returns the first error. Each
+// timeline has a Reader and a folder of its own, so their requests need no order.
+func eachTimelineConcurrently(ctx context.Context, timelines []*timelineEnds, do func(context.Context, *timelineEnds) error) error {
 	running, ctx := errgroup.WithContext(ctx)
-	running.SetLimit(livesAtOnce)
-	for _, life := range lives {
+	running.SetLimit(timelinesAtOnce)
+	for _, timeline := range timelines {
 		running.Go(func() error {
-			return guard.Catch(func() error { return do(ctx, life) })
+			return guard.Catch(func() error { return do(ctx, timeline) })
 		})
 	}
 	return running.Wait()
 }
 
-// findForksToCheck sets l.forks to those of forks against which the life must still be checked.
-func (l *lifeEnds) findForksToCheck(ctx context.Context, forks []catalog.Fork) error {
-	unchecked, settled, err := uncheckedForks(ctx, l.bucket, l.lifeID, forks)
-	// An operator can declare that the differences between a life and the catalog have been dealt
-	// with (see Settle). Its forks then need no check.
+// findForksToCheck sets l.forks to those of forks against which the timeline must still be checked.
+func (l *timelineEnds) findForksToCheck(ctx context.Context, forks []catalog.Fork) error {
+	unchecked, settled, err := uncheckedForks(ctx, l.bucket, l.timelineID, forks)
+	// An operator can declare that the differences between a timeline and the catalog have been
+	// dealt with (see Settle). Its forks then need no check.
 	if !settled {
 		l.forks = unchecked
 	}
 	return err
 }
 
-// listNeededLives lists the lives that have forks to check, and searches for the groups. The
-// present life and the lives with forks are needed whatever the others have, so they are listed
-// concurrently. Any other life is listed only for the groups that no newer life has.
-func (s *Shipper) listNeededLives(ctx context.Context, c *comparison, groups []survivors) error {
-	list := func(ctx context.Context, life *lifeEnds) error {
-		if len(groups) == 0 && len(life.forks) == 0 {
+// listNeededTimelines lists the timelines that have forks to check, and searches for the groups.
+// The present timeline and the timelines with forks are needed whatever the others have, so they
+// are listed concurrently. Any other timeline is listed only for the groups that no newer timeline
+// has.
+func (s *Shipper) listNeededTimelines(ctx context.Context, c *comparison, groups []survivors) error {
+	list := func(ctx context.Context, timeline *timelineEnds) error {
+		if len(groups) == 0 && len(timeline.forks) == 0 {
 			return nil
 		}
 		// Reuse the indexes that an earlier comparison has read, and keep them for the next one.
-		// A life at another place may have the same id, but has its own inventory.
+		// A timeline at another location may have the same id, but has its own inventory.
 		if c.elsewhere {
-			defer s.comparisons.share(life.Reader)()
+			defer s.comparisons.share(timeline.Reader)()
 		} else {
-			s.comparisons.lendIndexes(life.Reader)
-			defer s.comparisons.keepIndexes(life.Reader)
+			s.comparisons.lendIndexes(timeline.Reader)
+			defer s.comparisons.keepIndexes(timeline.Reader)
 		}
-		return life.list(ctx, c.view, groups)
+		return timeline.list(ctx, c.view, groups)
 	}
-	dependsOnNewer := func(life *lifeEnds) bool { return life != c.lives[0] && len(life.forks) == 0 }
-	independent := slices.DeleteFunc(slices.Clone(c.lives), dependsOnNewer)
-	if err := eachLifeConcurrently(ctx, independent, list); err != nil {
+	dependsOnNewer := func(timeline *timelineEnds) bool { return timeline != c.timelines[0] && len(timeline.forks) == 0 }
+	independent := slices.DeleteFunc(slices.Clone(c.timelines), dependsOnNewer)
+	if err := eachTimelineConcurrently(ctx, independent, list); err != nil {
 		return err
 	}
 
-	for _, life := range c.lives {
-		if dependsOnNewer(life) {
-			if err := list(ctx, life); err != nil {
+	for _, timeline := range c.timelines {
+		if dependsOnNewer(timeline) {
+			if err := list(ctx, timeline); err != nil {
 				return err
 			}
 		}
 		groups = slices.DeleteFunc(slices.Clone(groups), func(r survivors) bool {
-			_, has := life.endOf(c.view, r)
+			_, has := timeline.endOf(c.view, r)
 			return has
 		})
 	}
 	return nil
 }
 
-// list fills byName. It lists only the folders of the given groups if they are few and the life has
-// no forks to check. Otherwise it lists all keyspaces.
-func (l *lifeEnds) list(ctx context.Context, view *catalog.View, groups []survivors) error {
+// list fills byName. It lists only the folders of the given groups if they are few and the timeline
+// has no forks to check. Otherwise it lists all keyspaces.
+func (l *timelineEnds) list(ctx context.Context, view *catalog.View, groups []survivors) error {
 	a, err := l.readAccount(ctx, aboutGroups)
 	if err != nil {
 		return err
@@ -359,7 +363,7 @@ func (l *lifeEnds) list(ctx context.Context, view *catalog.View, groups []surviv
 
 	visit := func(h *keyspaceHistory) error {
 		end := h.findEnd()
-		end.holder = holderOf(nil, h)
+		end.owner = nameOwnerOf(nil, h)
 		l.byName[end.last.Name] = append(l.byName[end.last.Name], end)
 		return nil
 	}
@@ -384,7 +388,7 @@ func (l *lifeEnds) list(ctx context.Context, view *catalog.View, groups []surviv
 	err = a.eachOtherGroup(visit)
 	for name, ends := range l.byName {
 		if name != "" {
-			slices.SortFunc(ends, func(a, b groupEnd) int { return compareHolders(a.holder, b.holder) })
+			slices.SortFunc(ends, func(a, b groupEnd) int { return compareOwners(a.owner, b.owner) })
 		}
 	}
 	return err
@@ -428,9 +432,9 @@ func (s survivors) formerName(view *catalog.View) string {
 	return g.FormerName
 }
 
-// endOf returns the end of a group's history in this life. If a lost catalog change gave the
+// endOf returns the end of a group's history in this timeline. If a lost catalog change gave the
 // group's name to a successor, it returns the end of the successor's history instead.
-func (l *lifeEnds) endOf(view *catalog.View, group survivors) (groupEnd, bool) {
+func (l *timelineEnds) endOf(view *catalog.View, group survivors) (groupEnd, bool) {
 	name := group.shippedName(view)
 	end, lost := l.lostKeyspace(view, name)
 	if lost && name == group.name && end.last.Group != group.group && !group.hasOutlived(view, end) {
@@ -442,8 +446,8 @@ func (l *lifeEnds) endOf(view *catalog.View, group survivors) (groupEnd, bool) {
 	return l.ownEnd(group.formerName(view), group.group)
 }
 
-// ownEnd returns the end of the history that the group itself has under name in this life.
-func (l *lifeEnds) ownEnd(name string, group wire.GroupID) (groupEnd, bool) {
+// ownEnd returns the end of the history that the group itself has under name in this timeline.
+func (l *timelineEnds) ownEnd(name string, group wire.GroupID) (groupEnd, bool) {
 	i := slices.IndexFunc(l.byName[name], func(end groupEnd) bool {
 		return end.last.Group == group
 	})
@@ -453,10 +457,10 @@ func (l *lifeEnds) ownEnd(name string, group wire.GroupID) (groupEnd, bool) {
 	return l.byName[name][i], true
 }
 
-// lostKeyspace returns the end of the life's newest keyspace with that name. It also reports
+// lostKeyspace returns the end of the timeline's newest keyspace with that name. It also reports
 // whether that keyspace got the name through a change that the catalog has lost. That requires that
 // the keyspace is not deleted, and is newer than any that has the name in the catalog view.
-func (l *lifeEnds) lostKeyspace(view *catalog.View, name string) (groupEnd, bool) {
+func (l *timelineEnds) lostKeyspace(view *catalog.View, name string) (groupEnd, bool) {
 	// A keyspace that has lost the name in view has had it before any lost one, whatever the time
 	// of its base.
 	ends := slices.DeleteFunc(slices.Clone(l.byName[name]), func(end groupEnd) bool {
@@ -466,32 +470,32 @@ func (l *lifeEnds) lostKeyspace(view *catalog.View, name string) (groupEnd, bool
 		return groupEnd{}, false
 	}
 	end := ends[len(ends)-1]
-	holder, _ := view.Keyspace(name)
-	// The catalog proves that a lost keyspace follows the holder, whatever their times say.
-	if n := len(ends); n > 1 && end.last.Group == holder {
+	owner, _ := view.Keyspace(name)
+	// The catalog proves that a lost keyspace follows the owner, whatever their times say.
+	if n := len(ends); n > 1 && end.last.Group == owner {
 		end = ends[n-2]
 	}
-	isLater := recovery.GotNameAfter(view, end.last.Group, holder)
+	isLater := recovery.GotNameAfter(view, end.last.Group, owner)
 	return end, !end.deleted && isLater && l.isLost(view, end.last.Extent)
 }
 
 // isLost reports whether the piece with the extent e may stem from a catalog change that a recovery
 // has lost.
-func (l *lifeEnds) isLost(view *catalog.View, e records.Extent) bool {
+func (l *timelineEnds) isLost(view *catalog.View, e records.Extent) bool {
 	return slices.ContainsFunc(l.forks, func(f catalog.Fork) bool {
 		return lostAt(f, view, e) != ""
 	})
 }
 
 // copyOf describes a group's end in the form in which the operator's client gets it.
-func (l *lifeEnds) copyOf(end groupEnd) ops.BackupCopy {
+func (l *timelineEnds) copyOf(end groupEnd) ops.BackupCopy {
 	c := ops.BackupCopy{
-		Index:   end.last.To,
-		Life:    l.Life(),
-		Earlier: l.earlier,
-		Name:    end.last.Name,
-		Group:   end.last.Group,
-		Time:    end.last.Last,
+		Index:    end.last.To,
+		Timeline: l.Timeline(),
+		Earlier:  l.earlier,
+		Name:     end.last.Name,
+		Group:    end.last.Group,
+		Time:     end.last.Last,
 	}
 	if c.Name != "" {
 		c.Revision = end.revision
@@ -503,11 +507,11 @@ func (l *lifeEnds) copyOf(end groupEnd) ops.BackupCopy {
 // by name.
 func (c *comparison) lostKeyspaces() (list []ops.BackupCopy) {
 	newest := map[string]wire.GroupID{} // The newest group of each name in the lives seen so far.
-	for _, life := range c.lives {
-		for _, name := range slices.Sorted(maps.Keys(life.byName)) {
-			end, lost := life.lostKeyspace(c.view, name)
+	for _, timeline := range c.timelines {
+		for _, name := range slices.Sorted(maps.Keys(timeline.byName)) {
+			end, lost := timeline.lostKeyspace(c.view, name)
 			if lost && recovery.GotNameAfter(c.view, end.last.Group, newest[name]) {
-				k := life.copyOf(end)
+				k := timeline.copyOf(end)
 				_, exists := c.view.Keyspace(name)
 				k.Ahead, k.Only = true, !exists
 				list = append(list, k)
@@ -530,9 +534,9 @@ func (c *comparison) replacedUpTo(
 		if !found || successor.Group == replaced.group {
 			continue
 		}
-		for _, life := range c.lives {
-			if life.Life() == successor.Life {
-				end, _ := life.ownEnd(successor.Name, replaced.group)
+		for _, timeline := range c.timelines {
+			if timeline.Timeline() == successor.Timeline {
+				end, _ := timeline.ownEnd(successor.Name, replaced.group)
 				upTo[replaced.group] = end.last.To
 			}
 		}
@@ -540,27 +544,27 @@ func (c *comparison) replacedUpTo(
 	return upTo
 }
 
-// laterCatalogs returns the lives that have a catalog with changes which a recovery may have lost,
-// oldest first.
-func (c *comparison) laterCatalogs() (lives []string) {
-	for _, life := range slices.Backward(c.lives) {
-		ends := life.byName[""]
-		if len(ends) > 0 && ends[0].last.Group == wire.MetadataGroup && life.isLost(c.view, ends[0].last.Extent) {
-			lives = append(lives, life.Life())
+// laterCatalogs returns the timelines that have a catalog with changes which a recovery may have
+// lost, oldest first.
+func (c *comparison) laterCatalogs() (timelines []string) {
+	for _, timeline := range slices.Backward(c.timelines) {
+		ends := timeline.byName[""]
+		if len(ends) > 0 && ends[0].last.Group == wire.MetadataGroup && timeline.isLost(c.view, ends[0].last.Extent) {
+			timelines = append(timelines, timeline.Timeline())
 		}
 	}
-	return lives
+	return timelines
 }
 
-// copyIn returns the copy that one life has, or should have, of the group lost, and the last piece
-// of that copy. exists is false if the life certainly never had the group.
-func (c *comparison) copyIn(life *lifeEnds, lost survivors) (found ops.BackupCopy, last piece, exists bool) {
-	end, has := life.endOf(c.view, lost)
-	// shipped is the index that the backup should have, by the life's stored record (the watermark)
-	// or by this node's own knowledge. It is beyond end if objects are missing.
-	mark := life.watermarks[lost.group]
+// copyIn returns the copy that one timeline has, or should have, of the group lost, and the last
+// piece of that copy. exists is false if the timeline certainly never had the group.
+func (c *comparison) copyIn(timeline *timelineEnds, lost survivors) (found ops.BackupCopy, last piece, exists bool) {
+	end, has := timeline.endOf(c.view, lost)
+	// shipped is the index that the backup should have, by the timeline's stored record (the
+	// watermark) or by this node's own knowledge. It is beyond end if objects are missing.
+	mark := timeline.watermarks[lost.group]
 	shipped := mark.To
-	if at := c.shipped[lost.group]; !life.earlier && at.Name != "" {
+	if at := c.shipped[lost.group]; !timeline.earlier && at.Name != "" {
 		shipped = max(shipped, at.Index)
 		end.revision = max(end.revision, at.Revision)
 	}
@@ -568,10 +572,10 @@ func (c *comparison) copyIn(life *lifeEnds, lost survivors) (found ops.BackupCop
 		end.last.Group, end.last.Name = lost.group, lost.shippedName(c.view)
 	}
 
-	found = life.copyOf(end)
+	found = timeline.copyOf(end)
 	// A pack that cannot be read may have later changes of a keyspace, so it is in doubt where the
 	// copy really ends.
-	err := life.unreadableSince(max(end.last.Last, mark.Until))
+	err := timeline.unreadableSince(max(end.last.Last, mark.Until))
 	if err != nil && lost.name != "" {
 		found.Doubt = err.Error()
 	} else if !has && shipped == 0 {
@@ -596,8 +600,8 @@ func (s *Shipper) findCopies(
 	copies := map[wire.GroupID]ops.BackupCopy{}
 	var toCheck []*backupEnd
 	for _, lost := range groups {
-		for _, life := range c.lives {
-			found, last, exists := c.copyIn(life, lost)
+		for _, timeline := range c.timelines {
+			found, last, exists := c.copyIn(timeline, lost)
 			if !exists {
 				continue
 			}
@@ -607,7 +611,7 @@ func (s *Shipper) findCopies(
 			if found.Group == lost.group {
 				toCheck = append(toCheck, &backupEnd{
 					survivors:   lost,
-					reader:      life.Reader,
+					reader:      timeline.Reader,
 					last:        last,
 					shippedUpTo: found.Index,
 				})

@@ -39,7 +39,7 @@ func (c *cluster) compared(at *Shipper, groups ...flotilla.GroupID) (ahead []str
 	for _, g := range groups {
 		list = append(list, ops.Remains{Group: g, Keyspace: at.host.View().NameOf(g), Source: at.host.NodeID()})
 	}
-	result, err := at.Compare(c.t.Context(), ops.BackupPlace{}, list)
+	result, err := at.Compare(c.t.Context(), ops.BackupLocation{}, list)
 	check(c.t, err)
 	for _, r := range list {
 		if result.Copies[r.Group].Ahead {
@@ -109,16 +109,16 @@ func TestBackupIsComparedWithTheSurvivor(t *testing.T) {
 
 		c.recoverWithout(gone)
 		c.wait(2 * followerCheckAfter)
-		lives := c.lives(2)
+		timelines := c.timelines(2)
 		ahead, result = c.compared(left, idle, behind, deposed)
-		if found := result.Copies[behind]; !slices.Equal(ahead, want) || !found.Earlier || found.Life != lives[0].ID {
+		if found := result.Copies[behind]; !slices.Equal(ahead, want) || !found.Earlier || found.Timeline != timelines[0].ID {
 			t.Fatalf("in the new life the backup has more of %q, and %+v", ahead, found)
 		}
 		if got := c.findings(); !slices.Equal(got, []string{findings.BackupLeftBehind.Code}) {
 			t.Errorf("findings %v", got)
 		}
 
-		check(t, left.Settle(t.Context(), ops.BackupPlace{}, []string{lives[0].ID}))
+		check(t, left.Settle(t.Context(), ops.BackupLocation{}, []string{timelines[0].ID}))
 		c.wait(2 * shipInterval)
 		ahead, _ = c.compared(left, idle, behind, deposed)
 		if !slices.Equal(ahead, want[:2]) || c.findings() != nil {
@@ -128,7 +128,7 @@ func TestBackupIsComparedWithTheSurvivor(t *testing.T) {
 		// The lost nodes start again, out of the survivor's reach.
 		each(gone, c.start)
 		c.wait(6 * shipInterval)
-		c.lives(2)
+		c.timelines(2)
 		if !strings.Contains(fmt.Sprint(c.nodes[gone[0]].Findings()), "recovered without this node") {
 			t.Errorf("a lost node has the findings %v", c.nodes[gone[0]].Findings())
 		}
@@ -175,7 +175,7 @@ func TestBackupThatCannotBeReadMayBeAhead(t *testing.T) {
 		}
 		c.setBucketUp(false)
 		for _, state := range []string{"missing", "empty"} {
-			if result, err := c.nodes[1].Compare(t.Context(), ops.BackupPlace{}, nil); err == nil {
+			if result, err := c.nodes[1].Compare(t.Context(), ops.BackupLocation{}, nil); err == nil {
 				t.Errorf("a directory that is %s: %+v", state, result)
 			}
 			check(t, os.MkdirAll(c.source.URL, 0o700))
@@ -183,18 +183,18 @@ func TestBackupThatCannotBeReadMayBeAhead(t *testing.T) {
 	})
 }
 
-// A recovery compares several times, and each comparison lists the present life and the one that
-// the recovery has left.
-func TestLivesWithForksAreListedConcurrently(t *testing.T) {
+// A recovery compares several times, and each comparison lists the present timeline and the one
+// that the recovery has left.
+func TestTimelinesWithForksAreListedConcurrently(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		server, to, _ := c.backUpToS3()
 		server.Fail(s3test.Aged(s3age.Age{PageTime: time.Second}))
-		timeToList := func(lives int) time.Duration {
+		timeToList := func(timelines int) time.Duration {
 			s := c.nodes[1]
 			compared := &comparison{view: s.host.View()}
-			for i := range lives {
-				compared.lives = append(compared.lives, &lifeEnds{
-					Reader:  readerOf(to.bucket, to.lifeID),
+			for i := range timelines {
+				compared.timelines = append(compared.timelines, &timelineEnds{
+					Reader:  readerOf(to.bucket, to.timelineID),
 					earlier: i > 0,
 					forks:   []catalog.Fork{{Epoch: wire.MaxNumber}},
 					byName:  map[string][]groupEnd{},
@@ -202,10 +202,10 @@ func TestLivesWithForksAreListedConcurrently(t *testing.T) {
 			}
 
 			began := time.Now()
-			check(t, s.listNeededLives(t.Context(), compared, nil))
-			for i, life := range compared.lives {
-				if len(life.byName["a"]) != 1 {
-					t.Errorf("life %d has these ends of the keyspace: %v", i, life.byName["a"])
+			check(t, s.listNeededTimelines(t.Context(), compared, nil))
+			for i, timeline := range compared.timelines {
+				if len(timeline.byName["a"]) != 1 {
+					t.Errorf("life %d has these ends of the keyspace: %v", i, timeline.byName["a"])
 				}
 			}
 			return time.Since(began)

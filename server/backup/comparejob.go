@@ -32,19 +32,19 @@ type comparisonAnswer struct {
 type comparisons struct {
 	jobs listingJobs[comparisonAnswer]
 	mu   sync.Mutex
-	// indexes has the cachedIndexes of each life. Stored objects never change, so the next
+	// indexes has the cachedIndexes of each timeline. Stored objects never change, so the next
 	// comparison has to repeat only the listings. The timer forget empties the map.
 	indexes map[wire.ClusterID]cachedIndexes
 	forget  *time.Timer
-	// reviewedLives are the lives in which the last Review has found lost changes. reviewedRecovery
-	// identifies the latest recovery of group 0 at that time, by its log index.
-	reviewedLives    []string
-	reviewedRecovery wire.Index
+	// reviewedTimelines are the timelines in which the last Review has found lost changes.
+	// reviewedRecovery identifies the latest recovery of group 0 at that time, by its log index.
+	reviewedTimelines []string
+	reviewedRecovery  wire.Index
 }
 
-// cachedIndexes is what a Reader has learned about the content of one life. packs has the table of
-// contents of each pack. inventory is the life's inventory. Neither is modified once it has been
-// read.
+// cachedIndexes is what a Reader has learned about the content of one timeline. packs has the table
+// of contents of each pack. inventory is the timeline's inventory. Neither is modified once it has
+// been read.
 type cachedIndexes struct {
 	packs     map[string][]records.LocatedSection
 	inventory *inventory
@@ -55,7 +55,7 @@ type cachedIndexes struct {
 // *ops.StillListing, and the caller should call again.
 func (s *Shipper) compare(
 	ctx context.Context,
-	named ops.BackupPlace,
+	named ops.BackupLocation,
 	groups []survivors,
 ) (*comparison, map[wire.GroupID]ops.BackupCopy, error) {
 	view := s.host.View()
@@ -78,7 +78,7 @@ func (s *Shipper) compare(
 func (s *Shipper) listAndCompare(
 	ctx context.Context,
 	view *catalog.View,
-	named ops.BackupPlace,
+	named ops.BackupLocation,
 	groups []survivors,
 ) (_ comparisonAnswer, err error) {
 	c := &comparison{view: view}
@@ -87,28 +87,29 @@ func (s *Shipper) listAndCompare(
 		return comparisonAnswer{}, err
 	}
 	var copies map[wire.GroupID]ops.BackupCopy
-	read := func(ctx context.Context, t *target, lives map[wire.ClusterID]foundLife) (err error) {
+	read := func(ctx context.Context, t *target, timelines map[wire.ClusterID]foundTimeline) (err error) {
 		// Mark the gone nodes before the listing. Whatever they upload is then either compared, or
 		// known to be late. A bucket that takes no marker can still be compared, and the rounds of
 		// shipping report the failure.
 		_, _ = s.markGone(ctx, t.withCheck(s.checkHeartbeat))
-		err = s.listLives(ctx, t, c, lives, groups)
+		err = s.listTimelines(ctx, t, c, timelines, groups)
 		if err == nil {
 			copies, err = s.findCopies(ctx, c, groups)
 		}
 		return err
 	}
-	if err := s.readLives(ctx, c.settings, reachTimeout, read); err != nil {
+	if err := s.readTimelines(ctx, c.settings, reachTimeout, read); err != nil {
 		return comparisonAnswer{}, err
 	}
 	return comparisonAnswer{c, copies}, nil
 }
 
-// lendIndexes gives r what an earlier comparison has read of r's life, whose id is r.lifeID.
+// lendIndexes gives r what an earlier comparison has read of r's timeline, whose id is
+// r.timelineID.
 func (c *comparisons) lendIndexes(r *Reader) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	r.packs, r.inventory = c.indexes[r.lifeID].packs, c.indexes[r.lifeID].inventory
+	r.packs, r.inventory = c.indexes[r.timelineID].packs, c.indexes[r.timelineID].inventory
 }
 
 // share lets r use the indexes of packs that are kept for the comparisons. The result adds those
@@ -120,7 +121,7 @@ func (c *comparisons) share(r *Reader) (keep func()) {
 	c.lendIndexes(r)
 	lent := r.inventory
 	r.inventory = nil
-	return func() { c.keepIndexes(&Reader{lifeID: r.lifeID, packs: r.packs, inventory: lent}) }
+	return func() { c.keepIndexes(&Reader{timelineID: r.timelineID, packs: r.packs, inventory: lent}) }
 }
 
 // keepIndexes keeps what r has read for the next comparison.
@@ -135,22 +136,22 @@ func (c *comparisons) keepIndexes(r *Reader) {
 			clear(c.indexes)
 		})
 	}
-	c.indexes[r.lifeID] = cachedIndexes{r.packs, r.inventory}
+	c.indexes[r.timelineID] = cachedIndexes{r.packs, r.inventory}
 	c.forget.Reset(indexesKeptFor)
 }
 
-// setReviewed records the lives that a Review has reported.
-func (c *comparisons) setReviewed(view *catalog.View, lives []string) {
+// setReviewed records the timelines that a Review has reported.
+func (c *comparisons) setReviewed(view *catalog.View, timelines []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.reviewedLives, c.reviewedRecovery = lives, view.Recovery().Index
+	c.reviewedTimelines, c.reviewedRecovery = timelines, view.Recovery().Index
 }
 
-// wereReviewed reports whether the last Review has reported all of the lives, and group 0 has not
-// been recovered again since.
-func (c *comparisons) wereReviewed(view *catalog.View, lives []string) bool {
+// wereReviewed reports whether the last Review has reported all of the timelines, and group 0 has
+// not been recovered again since.
+func (c *comparisons) wereReviewed(view *catalog.View, timelines []string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	unreviewed := func(life string) bool { return !slices.Contains(c.reviewedLives, life) }
-	return c.reviewedRecovery == view.Recovery().Index && !slices.ContainsFunc(lives, unreviewed)
+	unreviewed := func(timeline string) bool { return !slices.Contains(c.reviewedTimelines, timeline) }
+	return c.reviewedRecovery == view.Recovery().Index && !slices.ContainsFunc(timelines, unreviewed)
 }

@@ -28,7 +28,7 @@ import (
 //  3. Each node reads that object, and writes, lists and deletes an object of its own.
 //  4. If all of them succeed, Configure stores the settings in the catalog.
 //
-// The command line has compared them with the last settings for that place before (see
+// The command line has compared them with the last settings for that location before (see
 // lastsettings.go). Configure itself asks nobody, and takes a shorter retention as given.
 
 // Defaults and limits of two settings. Keep is the retention, which is how far back a restore can
@@ -55,15 +55,15 @@ func bucketLocationOf(b catalog.Backup) bucket.Location {
 	}
 }
 
-// open returns a target for the settings: the bucket, the cluster's folder in it (t.lifeID), and
-// the keys to encrypt to. The folder is named after the id in b.Life, or after the cluster's id if
-// b.Life is empty. open makes no request to the bucket.
+// open returns a target for the settings: the bucket, the cluster's folder in it (t.timelineID),
+// and the keys to encrypt to. The folder is named after the id in b.Life, or after the cluster's id
+// if b.Life is empty. open makes no request to the bucket.
 func (s *Shipper) open(b catalog.Backup) (t *target, err error) {
-	t = &target{settings: b, cluster: s.cluster(), lifeID: s.cluster(), audits: &s.audits, comparisons: &s.comparisons}
-	if life, ok := records.ParseID(b.Life); ok {
-		t.lifeID = life
-	} else if b.Life != "" {
-		return nil, fmt.Errorf("%.64q is not the id of a backup timeline (see `flotilla backup lives`)", b.Life)
+	t = &target{settings: b, cluster: s.cluster(), timelineID: s.cluster(), audits: &s.audits, comparisons: &s.comparisons}
+	if timeline, ok := records.ParseID(b.Timeline); ok {
+		t.timelineID = timeline
+	} else if b.Timeline != "" {
+		return nil, fmt.Errorf("%.64q is not the id of a backup timeline (see `flotilla backup lives`)", b.Timeline)
 	}
 	if len(b.Recipients) > 0 {
 		//lint:ignore SA1019 The replacement refuses X25519 keys, to which existing backups are encrypted.
@@ -86,7 +86,7 @@ func (s *Shipper) open(b catalog.Backup) (t *target, err error) {
 }
 
 // Configure starts or changes the backup of the cluster, or ends it if b is zero. The objects in
-// the bucket stay. A duration of 0 keeps its last value for that place, or else its present one,
+// the bucket stay. A duration of 0 keeps its last value for that location, or else its present one,
 // or else gets its default.
 //
 // A series is a run of the backup with one location and one set of encryption keys (Recipients).
@@ -94,9 +94,9 @@ func (s *Shipper) open(b catalog.Backup) (t *target, err error) {
 // the present series continues as long as location and keys are unchanged. Any other value asks for
 // a new series. A series in the same folder leaves no gap. b.Continues is ignored.
 //
-// A life is one history of the cluster, and has its own folder in the bucket. b.Life is ignored.
-// The folder is named after the cluster's id, unless that folder holds another history, such as
-// that of a lost cluster with the same id. The cluster then gets a new folder.
+// A timeline is one history of the cluster, and has its own folder in the bucket. b.Life is
+// ignored. The folder is named after the cluster's id, unless that folder holds another history,
+// such as that of a lost cluster with the same id. The cluster then gets a new folder.
 //
 // Every node that is up must be able to use the bucket, or the error has CodeConflict. So it has
 // for a directory that has lost the cluster's backup, unless b asks for a new series. Wrong
@@ -135,7 +135,7 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 		err = s.checkNotEmptied(ctx, t)
 	}
 	if err == nil {
-		err = s.takePlace(ctx, t, was)
+		err = s.takeLocation(ctx, t, was)
 	}
 	if err == nil {
 		err = s.claimFolder(ctx, t)
@@ -162,23 +162,23 @@ func (s *Shipper) settingsBefore(ctx context.Context, next catalog.Backup) (cata
 	}
 	was := s.host.View().Backup()
 	if !was.IsZero() && !isAt(next, was.To, was.Endpoint) {
-		s.learnWhosePlace(ctx, was)
+		s.learnWhoseLocation(ctx, was)
 	}
 	return was, nil
 }
 
-// completeSettings returns the operator's settings b with their defaults, life and series filled
-// in. was holds the present settings.
+// completeSettings returns the operator's settings b with their defaults, timeline and series
+// filled in. was holds the present settings.
 func completeSettings(b, was catalog.Backup) catalog.Backup {
 	b.KeepSeconds = cmp.Or(b.KeepSeconds, int64(DefaultKeep.Seconds()))
 	b.EverySeconds = cmp.Or(b.EverySeconds, int64(DefaultEvery.Seconds()))
-	// b.Life names the folder. Keep it while the place stays the same. Otherwise clear it, and
-	// takePlace chooses the folder.
-	b.Life = ""
+	// b.Life names the folder. Keep it while the location stays the same. Otherwise clear it, and
+	// takeLocation chooses the folder.
+	b.Timeline = ""
 	if isAt(was, b.To, b.Endpoint) {
-		b.Life = was.Life
+		b.Timeline = was.Timeline
 	}
-	// Another spelling begins a series too. takePlace lets it continue the present one.
+	// Another spelling begins a series too. takeLocation lets it continue the present one.
 	isSpelledAlike := b.To == was.To && b.Endpoint == was.Endpoint
 	if b.Series == 0 && isSpelledAlike && slices.Equal(b.Recipients, was.Recipients) {
 		b.Series, b.Continues = was.Series, was.Continues
@@ -210,9 +210,9 @@ func checkLimits(b catalog.Backup) error {
 	return nil
 }
 
-// takePlace checks that the nodes can use the bucket of t, and completes t's settings with what
+// takeLocation checks that the nodes can use the bucket of t, and completes t's settings with what
 // only the bucket can tell. was holds the settings before the change.
-func (s *Shipper) takePlace(ctx context.Context, t *target, was catalog.Backup) error {
+func (s *Shipper) takeLocation(ctx context.Context, t *target, was catalog.Backup) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	if err := s.checkOutsideData(t.settings.To); err != nil {

@@ -40,16 +40,16 @@ func (c *cluster) copyOfBackup() string {
 	return path
 }
 
-func (c *cluster) expectLastSettings(place string, want ops.LastSettings) {
+func (c *cluster) expectLastSettings(location string, want ops.LastSettings) {
 	c.t.Helper()
 	var got ops.LastSettings
 	c.retry(func(ctx context.Context, s *Shipper) (err error) {
-		got, err = s.handleShowLastSettings(ctx, ops.BackupPlace{URL: place})
+		got, err = s.handleShowLastSettings(ctx, ops.BackupLocation{URL: location})
 		return err
 	})
 	got.LatestWasEncrypted = false // it is not about the place
 	if got != want {
-		c.t.Errorf("the last settings at %s are %+v, want %+v", place, got, want)
+		c.t.Errorf("the last settings at %s are %+v, want %+v", location, got, want)
 	}
 }
 
@@ -97,14 +97,14 @@ func TestLatestEncryptionIsRememberedAfterAStop(t *testing.T) {
 	withAndWithoutEncryption(t, func(t *testing.T, c *cluster, b catalog.Backup) {
 		c.configure(b)
 		c.stopBackup()
-		got, err := c.nodes[1].handleShowLastSettings(t.Context(), ops.BackupPlace{URL: filepath.Join(c.dir, "new")})
+		got, err := c.nodes[1].handleShowLastSettings(t.Context(), ops.BackupLocation{URL: filepath.Join(c.dir, "new")})
 		if err != nil || got.LatestWasEncrypted != (len(b.Recipients) > 0) {
 			t.Errorf("with %d keys: %+v, %v", len(b.Recipients), got, err)
 		}
 	})
 }
 
-func TestLastSettingsThatTheCatalogLacksComeFromThePlace(t *testing.T) {
+func TestLastSettingsThatTheCatalogLacksComeFromTheLocation(t *testing.T) {
 	key, err := agetest.NewIdentity()
 	check(t, err)
 	for name, tc := range map[string]struct {
@@ -146,7 +146,7 @@ func TestLastSettingsOfALostClusterThatWasEncrypted(t *testing.T) {
 
 		want := ops.LastSettings{KeepSeconds: yearSeconds, EverySeconds: 60, Encrypted: true, IsInherited: true}
 		c.expectLastSettings(c.source.URL, want)
-		got, err := c.nodes[1].handleShowLastSettings(t.Context(), ops.BackupPlace{URL: filepath.Join(c.dir, "new")})
+		got, err := c.nodes[1].handleShowLastSettings(t.Context(), ops.BackupLocation{URL: filepath.Join(c.dir, "new")})
 		if err != nil || !got.LatestWasEncrypted {
 			t.Errorf("at a new place: %+v, %v", got, err)
 		}
@@ -171,7 +171,7 @@ func TestLastSettingsOfALostCluster(t *testing.T) {
 	})
 }
 
-func TestNewSeriesInTheSamePlaceLeavesNoGap(t *testing.T) {
+func TestNewSeriesInTheSameLocationLeavesNoGap(t *testing.T) {
 	anew := func(c *cluster) { c.configure(catalog.Backup{Series: 1}) }
 	slash := func(c *cluster) {
 		c.source.URL += "/"
@@ -204,10 +204,10 @@ func TestNewSeriesInTheSamePlaceLeavesNoGap(t *testing.T) {
 				if compared, faults := c.verify(); compared != 1 || faults != nil {
 					t.Errorf("verify has compared %d new bases: %v", compared, faults)
 				}
-				left, _ := c.nodes[1].handleShowLeftLives(t.Context(), ops.None{})
-				for _, l := range left.Lives {
-					if !l.AtPresentPlace {
-						t.Errorf("the backup is said to have left %+v", l.Place)
+				left, _ := c.nodes[1].handleShowLeftTimelines(t.Context(), ops.None{})
+				for _, l := range left.Timelines {
+					if !l.AtPresentLocation {
+						t.Errorf("the backup is said to have left %+v", l.Location)
 					}
 				}
 				if warning, err := c.reader().Moved(t.Context()); warning != "" || err != nil {
@@ -218,7 +218,7 @@ func TestNewSeriesInTheSamePlaceLeavesNoGap(t *testing.T) {
 	}
 }
 
-func TestOtherAddressOfTheServerIsTheSamePlace(t *testing.T) {
+func TestOtherAddressOfTheServerIsTheSameLocation(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		at := s3test.Simulate(t).Location
 		simulated := minio.DefaultTransport // Simulate puts the usual one back.
@@ -238,8 +238,8 @@ func TestOtherAddressOfTheServerIsTheSamePlace(t *testing.T) {
 		was := s.host.View().Backup()
 
 		b.Endpoint = strings.Replace(at.Endpoint, "127.0.0.1", "127.0.0.2", 1)
-		place := ops.BackupPlace{URL: at.URL + "/", Endpoint: b.Endpoint, Region: b.Region, Credentials: b.Credentials}
-		last, err := s.handleShowLastSettings(t.Context(), place)
+		location := ops.BackupLocation{URL: at.URL + "/", Endpoint: b.Endpoint, Region: b.Region, Credentials: b.Credentials}
+		last, err := s.handleShowLastSettings(t.Context(), location)
 		if err != nil || last.KeepSeconds != yearSeconds || !last.IsPresent || !last.GoesOn {
 			t.Errorf("the last settings are %+v: %v", last, err)
 		}
@@ -250,7 +250,7 @@ func TestOtherAddressOfTheServerIsTheSamePlace(t *testing.T) {
 	})
 }
 
-func TestCopyOfTheBackupIsAnotherPlace(t *testing.T) {
+func TestCopyOfTheBackupIsAnotherLocation(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")
 		copied := c.copyOfBackup()
@@ -308,7 +308,7 @@ func TestRefusedSettingsLeaveABareMountPointBare(t *testing.T) {
 	})
 }
 
-func TestOmittedDurationsKeepTheirLastValuesForThePlace(t *testing.T) {
+func TestOmittedDurationsKeepTheirLastValuesForTheLocation(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		expectKept := func(after string) {
 			t.Helper()
@@ -327,15 +327,15 @@ func TestOmittedDurationsKeepTheirLastValuesForThePlace(t *testing.T) {
 	})
 }
 
-func TestThePlaceMustLieOutsideEveryDataDirectory(t *testing.T) {
+func TestTheLocationMustLieOutsideEveryDataDirectory(t *testing.T) {
 	simulateRunning(t, 2, func(t *testing.T, c *cluster) {
 		inner, link := filepath.Join(c.nodes[1].dir, "inner"), filepath.Join(c.dir, "link")
 		check(t, os.Mkdir(inner, 0o700))
 		check(t, os.Symlink(inner, link))
-		for _, place := range []string{c.nodes[1].dir, inner, link, link + "/new/place", c.nodes[2].dir + "/backups"} {
-			err := c.nodes[1].Configure(t.Context(), catalog.Backup{To: place})
+		for _, location := range []string{c.nodes[1].dir, inner, link, link + "/new/place", c.nodes[2].dir + "/backups"} {
+			err := c.nodes[1].Configure(t.Context(), catalog.Backup{To: location})
 			if !strings.Contains(fmt.Sprint(err), "inside the data directory") {
-				t.Errorf("the place %s gives %v", place, err)
+				t.Errorf("the place %s gives %v", location, err)
 			}
 		}
 		check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{To: c.nodes[1].dir + "-backups"}))

@@ -75,7 +75,7 @@ func (s *Shipper) sortIfOverdue(settings catalog.Backup) {
 		return
 	}
 	s.runMaintenanceWork(settings, func(ctx context.Context, t *target) error {
-		packs, err := listPacks(ctx, t.bucket, t.lifeID)
+		packs, err := listPacks(ctx, t.bucket, t.timelineID)
 		if len(packs) == 0 {
 			return err
 		}

@@ -131,7 +131,7 @@ func TestBackupGoesOnWithoutGroup0(t *testing.T) {
 		each(stay, c.start)
 		past = append(past, c.writeAndExpect(g, "after the recovery"))
 		c.wait(4 * shipInterval)
-		c.lives(1)
+		c.timelines(1)
 		for _, m := range past {
 			c.expect("a", Moment{Revision: m.revision}, m)
 		}
@@ -162,10 +162,10 @@ func TestRecoveryLeavesWhatItHasLostInTheBucket(t *testing.T) {
 
 			c.writeAndExpect(g, "beside a keyspace that the catalog lacks")
 			c.recoverWithout(gone)
-			lives := c.lives(2)
-			c.source.Life = lives[1].ID
+			timelines := c.timelines(2)
+			c.source.Timeline = timelines[1].ID
 			c.writeAndExpect(g, "in the new life")
-			c.source.Life = lives[0].ID
+			c.source.Timeline = timelines[0].ID
 			c.expect("b", Moment{}, unknown)
 		})
 	}
@@ -191,7 +191,7 @@ func TestBackupFollowsAGroupThatIsRecoveredBehindIt(t *testing.T) {
 		gone := slices.DeleteFunc([]flotilla.NodeID{1, 2, 3}, func(id flotilla.NodeID) bool { return id == self })
 		last, _, err := left.host.Group(1).LogEnd()
 		check(t, err)
-		if began, err := left.PrepareRecovery(ctx, ops.BackupPlace{}, 1, last); began || err != nil {
+		if began, err := left.PrepareRecovery(ctx, ops.BackupLocation{}, 1, last); began || err != nil {
 			t.Fatalf("a backup that is not ahead begins a life: %v, %v", began, err)
 		}
 
@@ -205,24 +205,24 @@ func TestBackupFollowsAGroupThatIsRecoveredBehindIt(t *testing.T) {
 		lost := saved()
 		each(gone, c.kill)
 		c.recoverWithout(gone)
-		c.lives(1)
+		c.timelines(1)
 		plan, err := groupsAt(left.host).PlanOne(ctx, 1)
 		check(t, err)
 		for _, want := range []bool{true, false} { // the command may be repeated
-			if began, err := left.PrepareRecovery(ctx, ops.BackupPlace{}, 1, plan.KeptUpTo); began != want || err != nil {
+			if began, err := left.PrepareRecovery(ctx, ops.BackupLocation{}, 1, plan.KeptUpTo); began != want || err != nil {
 				t.Fatalf("a new life: %v, %v; want %v", began, err, want)
 			}
 		}
 
 		check(t, recoverInPlace(ctx, groupsAt(left.host), 1))
 		c.wait(4 * shipInterval)
-		lives := c.lives(2)
-		c.source.Life = lives[0].ID
+		timelines := c.timelines(2)
+		c.source.Timeline = timelines[0].ID
 		if saved() != lost {
 			t.Errorf("the old life ends at %d, not at %d", saved(), lost)
 		}
 
-		c.source.Life = lives[1].ID
+		c.source.Timeline = timelines[1].ID
 		if saved() <= plan.KeptUpTo || saved() >= lost {
 			t.Errorf("the new life ends at %d, not between %d and %d", saved(), plan.KeptUpTo, lost)
 		}

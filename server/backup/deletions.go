@@ -43,7 +43,7 @@ type replicaLag struct {
 	// Lags says that the backup lacks some of the replica's commands, and Failing that the node's
 	// uploads fail.
 	Lags, Failing bool
-	// Unused holds a place in the record, and is false.
+	// Unused holds a location in the record, and is false.
 	Unused bool
 	// Shipped is the revision that the backup has, or 0 if it has nothing. Latest is the replica's.
 	Shipped, Latest int64
@@ -73,17 +73,17 @@ func (o keyspaceObserver) BackupLag(ctx context.Context, id flotilla.GroupID) (l
 	defer cancel()
 
 	// The coordinator saves the catalog while the leader ships the commands.
-	var lacksRow, failsRow bool
+	var isMissingRow, failsRow bool
 	var saving sync.WaitGroup
 	saving.Go(func() {
 		defer o.guard.Recover(id, panicLabel, nil)
-		lacksRow = true // the result after a panic
-		lacksRow, failsRow = o.lacksRow(ctx, id)
+		isMissingRow = true // the result after a panic
+		isMissingRow, failsRow = o.isMissingRow(ctx, id)
 	})
 	lag = o.lagOfCommands(ctx, &g)
 	saving.Wait()
-	if lacksRow && lag.Lacks == "" {
-		lag.Lacks = lacksCatalog
+	if isMissingRow && lag.Lacks == "" {
+		lag.Lacks = isMissingCatalog
 		lag.Failing = lag.Failing || failsRow
 	}
 	return lag
@@ -144,7 +144,7 @@ func (s *Shipper) serveLag(ctx context.Context, _ flotilla.NodeID, id flotilla.G
 	if lag.Confirmed && known && !lag.Lags {
 		err := s.confirmStored(ctx, at)
 		lag.Lags = err != nil
-		lag.Failing = lag.Failing || (err != nil && err != errLookPending && err != errPlaceLacks)
+		lag.Failing = lag.Failing || (err != nil && err != errLookPending && err != errMissingAtLocation)
 	}
 	lag.Shipped, lag.Latest = at.Revision, revision
 	return lag, nil
@@ -160,7 +160,7 @@ func (s *Shipper) readsLatest(ctx context.Context, id flotilla.GroupID) bool {
 }
 
 // hasShipped reports whether the backup at its present location has all that it is to have of a
-// keyspace, up to index. It goes by the node's memory, and confirmStored asks the place.
+// keyspace, up to index. It goes by the node's memory, and confirmStored asks the location.
 func (s *Shipper) hasShipped(id flotilla.GroupID, index flotilla.Index) bool {
 	s.syncSeries()
 	g, _ := s.host.View().FindGroup(id)
@@ -218,7 +218,7 @@ func (s *Shipper) discardIfShipped(g *catalog.Group) bool {
 	if index, _ := m.Latest(); !s.hasShipped(g.ID, index) {
 		return false
 	}
-	if lacks, _ := s.lacksRow(s.ctx, g.ID); lacks {
+	if lacks, _ := s.isMissingRow(s.ctx, g.ID); lacks {
 		return false
 	}
 

@@ -227,7 +227,7 @@ func TestRestoreOfTheClusterSaysHowToGetWhatWasSetAside(t *testing.T) {
 	})
 }
 
-func TestDeletionUploadsWhatAStalePlaceLacks(t *testing.T) {
+func TestDeletionUploadsWhatAStaleLocationLacks(t *testing.T) {
 	for name, isEmpty := range map[string]bool{"a stale copy": false, "a copy without the keyspace": true} {
 		t.Run(name, func(t *testing.T) {
 			simulateRunning(t, 1, func(t *testing.T, c *cluster) {
@@ -294,7 +294,7 @@ func TestWaitingDeletionsKeepTheirOrderWhateverTheClockSays(t *testing.T) {
 		for i := range a.byID()[records.HistoryID{Name: "a", Group: earlier}].pieces {
 			a.byID()[records.HistoryID{Name: "a", Group: earlier}].pieces[i].First += dayMillis
 		}
-		check(t, a.sortByHolder(ctx, a.histories))
+		check(t, a.sortByOwner(ctx, a.histories))
 		if got := a.histories[1].id().Group; got != later {
 			t.Errorf("group %d is the last holder, want %d", got, later)
 		}

@@ -34,13 +34,13 @@
 //	changes.go         the times that the commands of a section get
 //	parenthash.go      finding the hash that ties a section to the history before it
 //	lastcommand.go     finding the last command of a section
-//	lives.go           the lives of clusters at a location, and choosing one
+//	timelines.go           the timelines of clusters at a location, and choosing one
 //	uploads.go         what the bucket has once had, and keeping that proof over an audit
 //	expirycheck.go     telling a deleted group that has expired from one that is lost
 //	watermarks.go      up to when each keyspace is complete
 //	inventory.go       the objects that the newest states need, in place of a listing
 //	intents.go         announcing the uploads that the inventory does not have yet
-//	floor.go           up to where the packs are sorted, so that readers list only the rest
+//	sortedupto.go           up to where the packs are sorted, so that readers list only the rest
 //	seal.go            telling a complete inventory from a copy, or from an earlier one
 //
 // At the nodes:
@@ -56,9 +56,9 @@
 //	catalogdigest.go   recognizing that the catalog is saved already
 //	configure.go       checking and storing the settings
 //	stop.go            ending the backup, once it has all acknowledged writes
-//	probe.go           checking that every node can use a place
-//	lastsettings.go    the last settings for a place, with which a change is compared
-//	folder.go          choosing the folder of the cluster's life
+//	probe.go           checking that every node can use a location
+//	lastsettings.go    the last settings for a location, with which a change is compared
+//	folder.go          choosing the folder of the cluster's timeline
 //	forkdetect.go      detecting a forked history in that folder
 //	unverified.go      checking its last pieces against the Raft logs
 //	reconcile.go       checking it against a recovered catalog
@@ -74,15 +74,15 @@
 //	comparejob.go      what a node keeps between the comparisons of a recovery
 //	listingjob.go      letting a listing outlast a request
 //	survivorlogs.go    whether a survivor's log has the backup's last command
-//	leftbehind.go      what a recovery has left in an earlier life
-//	namedplace.go      finding the place that a recovery is told to compare
-//	lacking.go         tracking the writes of earlier lives that the cluster lacks
-//	lackingends.go     where the groups of an earlier life end
-//	lackinglogs.go     asking the leaders about those ends
-//	lackingjudge.go    whether the Raft logs have those writes
-//	lackingrecord.go   storing the result
-//	lackingreport.go   warning of it, and settling it
-//	formerplaces.go    comparing the places that the backup has left
+//	leftbehind.go      what a recovery has left in an earlier timeline
+//	namedlocation.go      finding the location that a recovery is told to compare
+//	missingwrites.go         tracking the writes of earlier timelines that the cluster lacks
+//	missingwritesends.go     where the groups of an earlier timeline end
+//	missingwriteslogs.go     asking the leaders about those ends
+//	missingwritesjudge.go    whether the Raft logs have those writes
+//	missingwritesrecord.go   storing the result
+//	missingwritesreport.go   warning of it, and settling it
+//	formerlocations.go    comparing the locations that the backup has left
 //	movednote.go       telling such a place where the backup has gone
 //	audit.go           comparing the folder with what was shipped
 //	lifecycle.go       the bucket's lifecycle rules, and archived objects
@@ -90,7 +90,7 @@
 //	deletions.go       keeping a deleted keyspace until it is shipped
 //	savedrow.go        keeping it until a saved catalog has its row
 //	shipnow.go         a round that comes early for it
-//	lastlook.go        checking that the place has a group, before a deletion or a stop
+//	lastlook.go        checking that the location has a group, before a deletion or a stop
 //	rekey.go           beginning a series in the same folder, without a gap
 //	coordinator.go     which node maintains the whole folder
 //	maintenance.go     sorting packs into folders
@@ -106,11 +106,11 @@
 //	account.go         the one view of records, catalog and listing that every reader uses
 //	list.go            List
 //	tenures.go         the last saved row of a keyspace
-//	holders.go         the order in which groups have had a name
+//	nameowners.go         the order in which groups have had a name
 //	keyspacehistory.go which pieces lead to a moment
 //	recent.go          which moments the inventory serves, and listing folders for the others
 //	window.go          listing only the part of a long folder that an earlier moment needs
-//	timeline.go        times that are out of order, and the moments that they put in doubt
+//	timeorder.go        times that are out of order, and the moments that they put in doubt
 //	doubt.go           refusing such a moment, and the revisions to choose from
 //	mixed.go           refusing pieces of two histories
 //	integrity.go       checking all keyspaces for mixed histories and lost tails
@@ -151,7 +151,7 @@
 // Reading the backups of older releases:
 //
 //	oldcatalogs.go     what a catalog of a lower upgrade level can tell
-//	holders_level8.go  the order of the keyspaces that have lost their name without a tenure
+//	nameowners_level8.go  the order of the keyspaces that have lost their name without a tenure
 //	policy_level8.go   their saved access rules and settings
 //	resumed_level8.go  those that were resumed, and have two histories
 package backup

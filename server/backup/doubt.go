@@ -36,8 +36,8 @@ const recoveryLead = 60 * 1000
 // 10:00, 11:05 and 10:10. Either 8 is dated too late or 9 too early, so the state at 10:30 may be
 // the one after 7, or the one after 9.
 //
-// A timeline (timeline.go) collects the times and finds the falls. In a fall f, the time drops from
-// f.high to f.low just after f.afterIndex. The commands whose times are in doubt begin after
+// A timeline (timeorder.go) collects the times and finds the falls. In a fall f, the time drops
+// from f.high to f.low just after f.afterIndex. The commands whose times are in doubt begin after
 // f.doubtAfterIndex. In the example, f.high is 11:05, f.low is 10:10 and f.afterIndex is 8.
 //
 // A piece is a stored base or run of commands. Its extent says that it covers the indexes up to To,

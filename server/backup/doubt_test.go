@@ -101,7 +101,7 @@ func (f *forged) ship(released bool, batches ...[]timedWrite) {
 			check(f.t, f.target.putPiece(f.t.Context(), e, fill))
 			continue
 		}
-		key := records.PackKey(f.target.lifeID, 1, time.Now())
+		key := records.PackKey(f.target.timelineID, 1, time.Now())
 		check(f.t, putObject(f.t.Context(), f.target.bucket, key, f.target.writer(), fill))
 		stored, err := os.Stat(filepath.Join(f.source.URL, key))
 		check(f.t, err)
@@ -126,7 +126,7 @@ func (f *forged) sortPacks(packs []bucket.Object, released, interrupted bool) {
 	}
 	added := newInventory()
 	added.add(b.stored...)
-	check(f.t, added.store(ctx, f.target.bucket, f.target.lifeID))
+	check(f.t, added.store(ctx, f.target.bucket, f.target.timelineID))
 	if !interrupted {
 		check(f.t, f.target.bucket.Delete(ctx, b.toDelete))
 	}

@@ -34,7 +34,7 @@ func (c *expiryCheck) hasExpired(ctx context.Context, recorded *keyspaceHistory)
 		return false, nil
 	}
 	if c.intents == nil {
-		intents, err := listIntents(ctx, c.reader.bucket, c.reader.lifeID, "")
+		intents, err := listIntents(ctx, c.reader.bucket, c.reader.timelineID, "")
 		if err != nil {
 			return false, err
 		}

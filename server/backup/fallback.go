@@ -26,7 +26,7 @@ import (
 // An alternative chain is accepted only if it gives the state that the target chain would have
 // given (reachesMoment). Without that rule, a keyspace whose last piece is damaged would silently
 // be restored without its last writes. And if its only base were damaged, an earlier keyspace of
-// the same name would be restored in its place.
+// the same name would be restored in its location.
 type fallback struct {
 	target chain
 	moment Moment

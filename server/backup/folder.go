@@ -19,24 +19,24 @@ import (
 // backup. A target (t) is the opened bucket together with the backup's settings.
 //
 // After a restore or a recovery, a cluster can have the same id as before, but a different history.
-// Two histories must never mix, so each of them, called a life, has a folder of its own:
+// Two histories must never mix, so each of them, called a timeline, has a folder of its own:
 //
-//   - The folder of a cluster's first life is named after the cluster's id. For that life, the
-//     field Life of the backup's settings is empty.
-//   - A later life gets a new id of the same type, which Life then holds. In either case, t.lifeID
-//     names the folder.
+//   - The folder of a cluster's first timeline is named after the cluster's id. For that timeline,
+//     the field Life of the backup's settings is empty.
+//   - A later timeline gets a new id of the same type, which Life then holds. In either case,
+//     t.timelineID names the folder.
 //   - A series is a run of the backup with one location and one set of keys. Each node remembers
 //     the series in which it has taken part (Followed).
-//   - A restore finds a life by two small objects. Its marker says that the life exists. A series
-//     entry says that a series is shipped to this life, and since when.
+//   - A restore finds a timeline by two small objects. Its marker says that the timeline exists. A
+//     series entry says that a series is shipped to this timeline, and since when.
 
-// backupLocation identifies the folder that a backup goes to. Each life (one history of a cluster)
-// has a folder of its own, so that two histories never mix. life is empty for the folder that is
-// named after the cluster's id.
-type backupLocation struct{ place, life string }
+// backupLocation identifies the folder that a backup goes to. Each timeline (one history of a
+// cluster) has a folder of its own, so that two histories never mix. timeline is empty for the
+// folder that is named after the cluster's id.
+type backupLocation struct{ location, timeline string }
 
 func backupLocationOf(b catalog.Backup) backupLocation {
-	return backupLocation{bucketLocationOf(b).Place(), b.Life}
+	return backupLocation{bucketLocationOf(b).Canonical(), b.Timeline}
 }
 
 // newSeries returns a random id for a series. The id has 63 bits, and its lowest is set so that it
@@ -45,48 +45,50 @@ func newSeries() uint64 { return mathrand.Uint64()>>1 | 1 }
 
 // chooseFolder chooses the folder for a backup that starts, or moves to another location. In order
 // of preference, it takes:
-//  1. the newest life at that location that the cluster remembers shipping to, unless another
+//  1. the newest timeline at that location that the cluster remembers shipping to, unless another
 //     history has gone on there;
-//  2. the folder of the cluster's id, if no life has used that id;
-//  3. a new life.
+//  2. the folder of the cluster's id, if no timeline has used that id;
+//  3. a new timeline.
 func (s *Shipper) chooseFolder(ctx context.Context, t *target) error {
-	lives, err := findLives(ctx, t.bucket)
+	timelines, err := findTimelines(ctx, t.bucket)
 	if err != nil {
 		return err
 	}
 
-	if own, found := s.findOwnLife(ctx, lives); found {
+	if own, found := s.findOwnTimeline(ctx, timelines); found {
 		s.moveTo(t, own.id)
 		return nil
 	}
 
-	// idInUse says that this cluster id has had a life in a folder that is not named after the id.
+	// idInUse says that this cluster id has had a timeline in a folder that is not named after the
+	// id.
 	idInUse := false
-	for id, life := range lives {
-		idInUse = idInUse || (life.cluster == s.cluster() && id != life.cluster)
+	for id, timeline := range timelines {
+		idInUse = idInUse || (timeline.cluster == s.cluster() && id != timeline.cluster)
 	}
 	has, err := hasHistory(ctx, t.bucket, s.cluster())
 	if err != nil || (!has && !idInUse) {
-		// Unless the listing has failed, no life has used the cluster's id. t keeps pointing at the
-		// folder of that id.
+		// Unless the listing has failed, no timeline has used the cluster's id. t keeps pointing at
+		// the folder of that id.
 		return err
 	}
-	s.moveTo(t, records.NewLifeID())
+	s.moveTo(t, records.NewTimelineID())
 	return nil
 }
 
-// findOwnLife returns the one of lives in which a backup to their place would go on. That is the
-// newest which has a series that the cluster remembers, unless another history has gone on there.
-func (s *Shipper) findOwnLife(ctx context.Context, lives map[wire.ClusterID]foundLife) (own foundLife, found bool) {
+// findOwnTimeline returns the one of timelines in which a backup to their place would go on. That
+// is the newest which has a series that the cluster remembers, unless another history has gone on
+// there.
+func (s *Shipper) findOwnTimeline(ctx context.Context, timelines map[wire.ClusterID]foundTimeline) (own foundTimeline, found bool) {
 	remembered := s.rememberedSeries(ctx)
-	for _, life := range lives {
-		isRemembered := slices.ContainsFunc(life.series, func(series uint64) bool { return remembered[series] })
-		if life.began > own.began && isRemembered {
-			own = life
+	for _, timeline := range timelines {
+		isRemembered := slices.ContainsFunc(timeline.series, func(series uint64) bool { return remembered[series] })
+		if timeline.began > own.began && isRemembered {
+			own = timeline
 		}
 	}
 
-	// If the life has a later series, the disks were reverted while they had no backup there.
+	// If the timeline has a later series, the disks were reverted while they had no backup there.
 	wasUsedSince := !remembered[own.latest.Series]
 	return own, own.began != 0 && !wasUsedSince
 }
@@ -94,8 +96,8 @@ func (s *Shipper) findOwnLife(ctx context.Context, lives map[wire.ClusterID]foun
 // rememberedSeries returns the series that the catalog or a reachable node remembers.
 func (s *Shipper) rememberedSeries(ctx context.Context) map[uint64]bool {
 	var all []uint64
-	for _, place := range placesOf(s.host.View()) {
-		all = append(all, place.Series)
+	for _, location := range locationsOf(s.host.View()) {
+		all = append(all, location.Series)
 	}
 	for _, peer := range historyService.Gather(ctx, s.host, s.host.Reached(), historyState{}) {
 		all = append(all, peer.Followed...)
@@ -103,9 +105,9 @@ func (s *Shipper) rememberedSeries(ctx context.Context) map[uint64]bool {
 	return setOf(all)
 }
 
-// earlierLives returns the ids of the lives in found from which the life descendant has arisen by
-// one or more recoveries, newest first.
-func earlierLives(found map[wire.ClusterID]foundLife, descendant wire.ClusterID) (ids []wire.ClusterID) {
+// earlierTimelines returns the ids of the timelines in found from which the timeline descendant has
+// arisen by one or more recoveries, newest first.
+func earlierTimelines(found map[wire.ClusterID]foundTimeline, descendant wire.ClusterID) (ids []wire.ClusterID) {
 	distance := func(id wire.ClusterID) int8 { return records.RecoveriesBetween(id, descendant) }
 	for id := range found {
 		if records.DescendsFrom(descendant, id) {
@@ -118,29 +120,29 @@ func earlierLives(found map[wire.ClusterID]foundLife, descendant wire.ClusterID)
 	return ids
 }
 
-// moveTo points t at the folder of a life.
-func (s *Shipper) moveTo(t *target, life wire.ClusterID) {
-	t.lifeID, t.settings.Life = life, life.String()
-	if life == s.cluster() {
-		t.settings.Life = ""
+// moveTo points t at the folder of a timeline.
+func (s *Shipper) moveTo(t *target, timeline wire.ClusterID) {
+	t.timelineID, t.settings.Timeline = timeline, timeline.String()
+	if timeline == s.cluster() {
+		t.settings.Timeline = ""
 	}
 }
 
 // register stores the two objects by which readers find the backup, the marker and the series
 // entry, if they are missing. It reports whether either was missing.
 func (s *Shipper) register(ctx context.Context, t *target) (missing bool, _ error) {
-	lives, err := findLives(ctx, t.bucket)
+	timelines, err := findTimelines(ctx, t.bucket)
 	if err != nil {
 		return false, err
 	}
 	var keys []string
-	if !slices.Contains(lives[t.lifeID].series, t.settings.Series) {
-		at := s.timeForSeries(ctx, t, lives)
-		entry := records.SeriesEntry{Life: t.lifeID, Cluster: s.cluster(), Series: t.settings.Series, Time: at}
+	if !slices.Contains(timelines[t.timelineID].series, t.settings.Series) {
+		at := s.timeForSeries(ctx, t, timelines)
+		entry := records.SeriesEntry{Timeline: t.timelineID, Cluster: s.cluster(), Series: t.settings.Series, Time: at}
 		keys = append(keys, entry.Key())
 	}
-	if !lives[t.lifeID].hasMarker {
-		keys = append(keys, records.ClusterKey(t.lifeID))
+	if !timelines[t.timelineID].hasMarker {
+		keys = append(keys, records.ClusterKey(t.timelineID))
 	}
 	for _, key := range keys {
 		err = errors.Join(err, t.bucket.Put(ctx, key, strings.NewReader(s.host.View().Identity.ClusterName)))
@@ -148,42 +150,44 @@ func (s *Shipper) register(ctx context.Context, t *target) (missing bool, _ erro
 	return len(keys) > 0, err
 }
 
-// timeForSeries returns the time for a new series entry of t's life. These times put the lives and
-// their series in order. So the result is later than all that may precede the series, even if a
-// clock has been set back since, as at the revert of a virtual machine.
-func (s *Shipper) timeForSeries(ctx context.Context, t *target, lives map[wire.ClusterID]foundLife) int64 {
+// timeForSeries returns the time for a new series entry of t's timeline. These times put the
+// timelines and their series in order. So the result is later than all that may precede the series,
+// even if a clock has been set back since, as at the revert of a virtual machine.
+func (s *Shipper) timeForSeries(ctx context.Context, t *target, timelines map[wire.ClusterID]foundTimeline) int64 {
 	// A slow listing must not hold the backup up, so the times of the objects are best effort.
 	ctx, cancel := context.WithTimeout(ctx, shipInterval)
 	defer cancel()
 	now := time.Now().UnixMilli()
-	at, isNewLife := now, lives[t.lifeID].began == 0
-	for _, life := range lives {
-		if life.cluster == s.cluster() {
-			at = max(at, life.latest.Time+1)
+	at, isNewTimeline := now, timelines[t.timelineID].began == 0
+	for _, timeline := range timelines {
+		if timeline.cluster == s.cluster() {
+			at = max(at, timeline.latest.Time+1)
 		}
-		if !isNewLife {
+		if !isNewTimeline {
 			continue
 		}
-		// A life of another cluster precedes this one only if it has ended by then (see lineage).
-		isSetBack := life.cluster == s.cluster() && life.latest.Time > now
-		isNamesake := life.cluster != s.cluster() && life.name(ctx, t.bucket) == s.host.View().Identity.ClusterName
+		// A timeline of another cluster precedes this one only if it has ended by then (see
+		// lineage).
+		isSetBack := timeline.cluster == s.cluster() && timeline.latest.Time > now
+		isNamesake := timeline.cluster != s.cluster() && timeline.name(ctx, t.bucket) == s.host.View().Identity.ClusterName
 		if isSetBack || isNamesake {
-			times, _ := life.times(ctx, t.bucket)
+			times, _ := timeline.times(ctx, t.bucket)
 			at = max(at, slices.Max(append(times, 0))+1)
 		}
 	}
 	return at
 }
 
-// ensureRegistered calls register before anything is shipped to t's life. It does nothing for a
-// cluster's first life. beginLife also tries to register the life, but the bucket may have been
-// down then. Without the life's series entry, a restore would take the previous life for the
-// latest. If the entry is lost afterwards, the periodic audit of the bucket notices.
+// ensureRegistered calls register before anything is shipped to t's timeline. It does nothing for a
+// cluster's first timeline. beginTimeline also tries to register the timeline, but the bucket may
+// have been down then. Without the timeline's series entry, a restore would take the previous
+// timeline for the latest. If the entry is lost afterwards, the periodic audit of the bucket
+// notices.
 func (s *Shipper) ensureRegistered(ctx context.Context, t *target) (err error) {
-	if t.registered || t.settings.Life == "" {
+	if t.registered || t.settings.Timeline == "" {
 		return nil
 	}
-	// If anything has been shipped to this life, it was registered before that.
+	// If anything has been shipped to this timeline, it was registered before that.
 	if _, shipped := s.tracker.all(); len(shipped) == 0 {
 		ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 		defer cancel()
@@ -193,10 +197,10 @@ func (s *Shipper) ensureRegistered(ctx context.Context, t *target) (err error) {
 	return err
 }
 
-// beginLife continues the backup in a new life, whose id is next. It is called when the present
-// folder, that of t, may hold writes that the cluster has lost. The old folder is kept, so those
-// writes are not overwritten.
-func (s *Shipper) beginLife(ctx context.Context, t target, next wire.ClusterID) error {
+// beginTimeline continues the backup in a new timeline, whose id is next. It is called when the
+// present folder, that of t, may hold writes that the cluster has lost. The old folder is kept, so
+// those writes are not overwritten.
+func (s *Shipper) beginTimeline(ctx context.Context, t target, next wire.ClusterID) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	// Reading the settings brings the local catalog up to date. Do nothing if the backup's settings
@@ -205,7 +209,7 @@ func (s *Shipper) beginLife(ctx context.Context, t target, next wire.ClusterID) 
 		return err
 	}
 
-	left := t.lifeID
+	left := t.timelineID
 	s.moveTo(&t, next)
 	t.settings.Series = newSeries()
 	t.settings.Continues = 0
@@ -213,7 +217,7 @@ func (s *Shipper) beginLife(ctx context.Context, t target, next wire.ClusterID) 
 		return err
 	}
 
-	s.log.Warn("the backup starts a new timeline, and keeps the earlier one", "life", t.settings.Life)
+	s.log.Warn("the backup starts a new timeline, and keeps the earlier one", "life", t.settings.Timeline)
 	_, err := s.register(ctx, &t) // If this fails, ensureRegistered does it later.
 	// If group 0 was ever recovered, put a note into the old folder. It says that the cluster has
 	// left that folder, and names the epoch of the last recovery (see reconcile.go).

@@ -8,19 +8,19 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-func TestIDOfALifeNamesTheEarlierOnes(t *testing.T) {
+func TestIDOfATimelineNamesTheEarlierOnes(t *testing.T) {
 	first := wire.ClusterID{records.RecoveryCounterByte: 254, 15: 1}
-	second := records.NextLifeID(first)
-	third := records.NextLifeID(second)
-	fourth := records.NextLifeID(third)
-	found := map[wire.ClusterID]foundLife{}
+	second := records.NextTimelineID(first)
+	third := records.NextTimelineID(second)
+	fourth := records.NextTimelineID(third)
+	found := map[wire.ClusterID]foundTimeline{}
 	for _, id := range []wire.ClusterID{
-		first, third, fourth, records.NextLifeID(third), records.NextLifeID(fourth), records.NewLifeID(),
+		first, third, fourth, records.NextTimelineID(third), records.NextTimelineID(fourth), records.NewTimelineID(),
 	} {
-		found[id] = foundLife{id: id}
+		found[id] = foundTimeline{id: id}
 	}
 	// the second was never registered
-	if got := earlierLives(found, fourth); !slices.Equal(got, []wire.ClusterID{third, first}) {
+	if got := earlierTimelines(found, fourth); !slices.Equal(got, []wire.ClusterID{third, first}) {
 		t.Errorf("the earlier lives are %v, not %v and %v", got, third, first)
 	}
 }

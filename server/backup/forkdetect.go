@@ -26,7 +26,7 @@ import (
 // node uploads ("ships") the commands of its groups there. If all disks of the cluster are reverted
 // to an earlier state, the folder has commands that the cluster has lost. That is a fork. The rules
 // against it are at forkDetector. The file uses these words:
-//   - A life is one history of the cluster, and has a folder of its own.
+//   - A timeline is one history of the cluster, and has a folder of its own.
 //   - A piece is a stored part of one group's history. An extent says which part that is.
 //   - A group's position is the log index up to which the nodes remember having shipped it.
 //   - A target is the opened bucket with the backup's settings.
@@ -47,7 +47,7 @@ type historyState struct {
 	// the data uploaded so far stops counting, as after a change of the backup's location.
 	Series uint64
 	// Followed lists each series that the node has used since it started, and the last one from
-	// before its start. chooseFolder recognizes the cluster's own life by them.
+	// before its start. chooseFolder recognizes the cluster's own timeline by them.
 	Followed []uint64
 	// Listed says that the node has the result of a listing of the folder.
 	Listed bool
@@ -67,7 +67,8 @@ type historyState struct {
 //  3. A piece is foreign if the local catalog cannot have produced it. Its group is unverified
 //     until group 0 confirms that catalog.
 //  4. Once a node has found a fork, it ships nothing more to that folder. It leaves a marker object
-//     there, because the logs show the fork only for a while. The cluster then begins a new life.
+//     there, because the logs show the fork only for a while. The cluster then begins a new
+//     timeline.
 type forkDetector struct {
 	mu sync.Mutex
 	// location identifies the folder that the fields below describe.
@@ -225,7 +226,7 @@ func (s *Shipper) isUnverified(g flotilla.GroupID) bool {
 }
 
 // checkHistory does the remaining work that ownsFolder waits for: it lists the folder, and verifies
-// the unverified groups. If it finds a fork, it has the cluster begin another life.
+// the unverified groups. If it finds a fork, it has the cluster begin another timeline.
 func (s *Shipper) checkHistory(ctx context.Context, t *target) error {
 	known := s.knownHistory()
 	if known.Series != t.settings.Series {
@@ -286,14 +287,14 @@ func (s *Shipper) findForkInLogs(ctx context.Context, t *target, pieces []unveri
 	return s.verifyPieces(ctx, t, pieces)
 }
 
-// leaveForkedFolder tells the peers of the fork, marks the folder, and moves on to a new life.
+// leaveForkedFolder tells the peers of the fork, marks the folder, and moves on to a new timeline.
 func (s *Shipper) leaveForkedFolder(ctx context.Context, t *target, fork string) error {
 	s.exchangeHistory(ctx, historyState{Series: t.settings.Series, Fork: fork})
 	err := fmt.Errorf("the backup has another history of this cluster: %s", fork)
 	if !t.forkMarked {
 		bounded, cancel := context.WithTimeout(ctx, shipInterval)
 		defer cancel()
-		key := records.ForkKey(t.lifeID, t.settings.Series)
+		key := records.ForkKey(t.timelineID, t.settings.Series)
 		putErr := t.bucket.Put(bounded, key, strings.NewReader(formatTime(time.Now().UnixMilli())))
 		t.forkMarked = putErr == nil
 	}
@@ -304,7 +305,7 @@ func (s *Shipper) leaveForkedFolder(ctx context.Context, t *target, fork string)
 		return nil // The leader of group 0 begins the life, or reports why it cannot.
 	}
 
-	// A node that was given up must not begin a life, which would pass for the latest.
+	// A node that was given up must not begin a timeline, which would pass for the latest.
 	if shutOut := t.checkNotShutOut(ctx, s.host.View(), s.host.NodeID()); errors.Is(shutOut, errShutOut) {
 		return shutOut
 	}
@@ -313,14 +314,15 @@ func (s *Shipper) leaveForkedFolder(ctx context.Context, t *target, fork string)
 		return errors.Join(err, refusal)
 	}
 
-	next := records.NewLifeID()
-	// records.NextLifeID gives an id that marks the new life as the successor of the old one, so
-	// that a recovery may take data from the old one. Use it only if the cluster has been recovered
-	// from the loss of nodes. A life that was left only because of a revert must not supply data.
+	next := records.NewTimelineID()
+	// records.NextTimelineID gives an id that marks the new timeline as the successor of the old
+	// one, so that a recovery may take data from the old one. Use it only if the cluster has been
+	// recovered from the loss of nodes. A timeline that was left only because of a revert must not
+	// supply data.
 	if r := s.host.View().Recovery(); r.Index != 0 || len(r.Gone) > 0 {
-		next = records.NextLifeID(t.lifeID)
+		next = records.NextTimelineID(t.timelineID)
 	}
-	if failure := s.beginLife(ctx, *t, next); failure != nil {
+	if failure := s.beginTimeline(ctx, *t, next); failure != nil {
 		return errors.Join(err, failure)
 	}
 	s.log.Warn("the backup has another history of this cluster", "reason", fork)
@@ -349,13 +351,13 @@ func (s *Shipper) listHistory(ctx context.Context, t *target) (historyState, err
 	}
 
 	// Any object in this folder is the marker of a fork.
-	for _, err := range t.bucket.List(ctx, records.ForksFolder(t.lifeID)) {
+	for _, err := range t.bucket.List(ctx, records.ForksFolder(t.timelineID)) {
 		state.Fork = "that was found before"
 		return state, err
 	}
 
 	// The inventory is a stored list of objects, which a Reader can use in place of a listing.
-	r := readerOf(t.bucket, t.lifeID)
+	r := readerOf(t.bucket, t.timelineID)
 	// A node that starts without its peers is often about to be recovered.
 	defer t.comparisons.share(r)()
 	visit := func(history *keyspaceHistory) error {
@@ -390,8 +392,8 @@ func (s *Shipper) listHistory(ctx context.Context, t *target) (historyState, err
 	if err == nil && len(state.Unverified) == 0 && !r.usedInventory {
 		ctx, cancel := context.WithTimeout(ctx, shipInterval)
 		defer cancel()
-		_ = (&inventory{complete: true}).store(ctx, t.bucket, t.lifeID)
-		_ = t.raiseFloor(ctx, s.host.View())
+		_ = (&inventory{complete: true}).store(ctx, t.bucket, t.timelineID)
+		_ = t.raiseSortedUpTo(ctx, s.host.View())
 	}
 	return state, err
 }
@@ -416,7 +418,7 @@ func hasReusedID(view *catalog.View, e records.Extent) bool {
 	if e.Name == "" || stage.IsSuccessorName(e.Name) || !isDeleted(view, e.Group) {
 		return false
 	}
-	_, isTaken := view.NameHolder(e.Name)
+	_, isTaken := view.NameOwner(e.Name)
 	return !isTaken && !certauth.WasDeleted(view, e.Name) && !view.MayHaveForgottenNames()
 }
 
@@ -428,14 +430,14 @@ func subjectOf(e records.Extent) string {
 	return "keyspace " + e.Name
 }
 
-// readerOf returns a Reader of a life for use on a node, which has no private key to decrypt with.
-// The Reader's marker is the object that announces the life in the bucket. As long as that object
-// can be downloaded, a pack that cannot be downloaded does not fail a listing.
-func readerOf(b bucket.Bucket, life wire.ClusterID) *Reader {
+// readerOf returns a Reader of a timeline for use on a node, which has no private key to decrypt
+// with. The Reader's marker is the object that announces the timeline in the bucket. As long as
+// that object can be downloaded, a pack that cannot be downloaded does not fail a listing.
+func readerOf(b bucket.Bucket, timeline wire.ClusterID) *Reader {
 	return &Reader{
-		bucket: retryingBucket{b},
-		lifeID: life,
-		marker: bucket.Object{Key: records.ClusterKey(life)},
+		bucket:     retryingBucket{b},
+		timelineID: timeline,
+		marker:     bucket.Object{Key: records.ClusterKey(timeline)},
 	}
 }
 
@@ -446,7 +448,7 @@ func (r *Reader) eachGroup(ctx context.Context, need scope, visit func(*keyspace
 	if err := r.eachKeyspace(ctx, "", need, visit); err != nil {
 		return err
 	}
-	return r.eachSnapshotHistory(ctx, records.GroupsFolder(r.lifeID), need, visit)
+	return r.eachSnapshotHistory(ctx, records.GroupsFolder(r.timelineID), need, visit)
 }
 
 // whileFollowed returns a context for long work under the backup settings b. It ends when the

@@ -22,7 +22,7 @@ import (
 //     node. A node that finds its marker changes nothing any more (see shutout.go).
 //  2. A node may have an upload under way. So the marker has the time of the node's last pack, and
 //     the survivors look for later ones. If they find one, the folder has a fork, and the cluster
-//     begins another life.
+//     begins another timeline.
 
 const (
 	// recentPacksAge is how far back the packs of gone nodes are looked for. It is longer than a
@@ -85,7 +85,7 @@ func (s *Shipper) markGone(ctx context.Context, t *target) (*goneMarkers, error)
 // read fills in g.lastPack from the stored markers. Several survivors may have stored one for the
 // same node, and then the earliest counts.
 func (g *goneMarkers) read(ctx context.Context, t *target) error {
-	for o, err := range t.bucket.List(ctx, records.RecoveriesFolder(t.lifeID)) {
+	for o, err := range t.bucket.List(ctx, records.RecoveriesFolder(t.timelineID)) {
 		if err != nil {
 			return err
 		}
@@ -106,7 +106,7 @@ func (g *goneMarkers) storeMissing(ctx context.Context, t *target) error {
 		return nil
 	}
 	since := time.Now().Add(-recentPacksAge).UnixMilli()
-	packs, err := listPacksFrom(ctx, t.bucket, t.lifeID, since)
+	packs, err := listPacksFrom(ctx, t.bucket, t.timelineID, since)
 	if err != nil {
 		return err
 	}
@@ -121,7 +121,7 @@ func (g *goneMarkers) storeMissing(ctx context.Context, t *target) error {
 				m.LastPack = max(m.LastPack, createdAt)
 			}
 		}
-		err := t.bucket.Put(ctx, m.Key(t.lifeID), strings.NewReader(formatTime(time.Now().UnixMilli())))
+		err := t.bucket.Put(ctx, m.Key(t.timelineID), strings.NewReader(formatTime(time.Now().UnixMilli())))
 		if err != nil {
 			return err
 		}
@@ -175,7 +175,7 @@ func (s *Shipper) shutOutGone(ctx context.Context, t *target) error {
 	// A search that fails must not stop the backup. The next sorting repeats it, and reports that.
 	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
 	defer cancel()
-	packs, _ := listPacksFrom(ctx, t.bucket, t.lifeID, time.Now().Add(-recentPacksAge).UnixMilli())
+	packs, _ := listPacksFrom(ctx, t.bucket, t.timelineID, time.Now().Add(-recentPacksAge).UnixMilli())
 	_ = s.checkPacksOfGone(ctx, t, packs) // It records a fork, on which the round acts.
 	return nil
 }
@@ -227,12 +227,12 @@ func (s *Shipper) checkCatalogsOfGone(ctx context.Context, t *target) error {
 // listCatalogs returns the catalogs that are announced or stored, some of them twice. The intents
 // alone are not enough, because each sorting and audit deletes those whose objects are stored.
 func (t *target) listCatalogs(ctx context.Context) ([]records.Extent, error) {
-	folder := records.SnapshotsFolder(t.lifeID, wire.MetadataGroup)
-	catalogs, err := listIntents(ctx, t.bucket, t.lifeID, folder)
+	folder := records.SnapshotsFolder(t.timelineID, wire.MetadataGroup)
+	catalogs, err := listIntents(ctx, t.bucket, t.timelineID, folder)
 	if err != nil {
 		return nil, err
 	}
-	err = eachHistory(ctx, t.bucket, t.lifeID, folder, func(history *keyspaceHistory) error {
+	err = eachHistory(ctx, t.bucket, t.timelineID, folder, func(history *keyspaceHistory) error {
 		for _, p := range history.ofKind(records.KindSnapshot) {
 			catalogs = append(catalogs, p.Extent)
 		}

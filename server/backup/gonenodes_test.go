@@ -109,7 +109,7 @@ func TestGoneNodesChangeNothing(t *testing.T) {
 		}
 
 		c.writeAndExpect(g, "recovered")
-		c.lives(1)
+		c.timelines(1)
 	})
 }
 
@@ -118,7 +118,7 @@ func TestGoneMarkerStopsOnlyItsNode(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		c.createBackedUp("a")
 		to := c.openTarget()
-		check(t, to.bucket.Put(t.Context(), records.GoneMarker{Node: 12}.Key(to.lifeID), strings.NewReader("")))
+		check(t, to.bucket.Put(t.Context(), records.GoneMarker{Node: 12}.Key(to.timelineID), strings.NewReader("")))
 		for node, want := range map[flotilla.NodeID]error{1: nil, 12: errShutOut} {
 			if err := to.checkNotShutOut(t.Context(), c.nodes[1].host.View(), node); !errors.Is(err, want) {
 				t.Errorf("node %d gets %v", node, err)
@@ -148,8 +148,8 @@ func TestClusterLeavesAFolderThatGoneNodesWriteTo(t *testing.T) {
 				write(c, lost, g)
 				c.wait(5 * shipInterval)
 
-				c.source.Life = c.lives(2)[1].ID
-				// The new life gets the group of kv only once that has a leader again.
+				c.source.Timeline = c.timelines(2)[1].ID
+				// The new timeline gets the group of kv only once that has a leader again.
 				err := recoverInPlace(t.Context(), groupsAt(c.nodes[1].host), 1)
 				check(t, err)
 				c.writeAndExpect(g, "recovered")
@@ -226,7 +226,7 @@ func TestCatalogOfGoneNodesDoesNotStayTheNewest(t *testing.T) {
 				if len(later) != len(catalogs) {
 					t.Errorf("the survivors keep saving: %d catalogs after %d", len(later), len(catalogs))
 				}
-				c.lives(1)
+				c.timelines(1)
 			})
 		})
 	}
@@ -252,8 +252,8 @@ func TestCloneThatRunsBesideItsOriginalIsNotTheLatest(t *testing.T) {
 		for waited := time.Duration(0); len(c.files("groups/0")) < 2 && waited < time.Minute; waited += time.Second {
 			c.wait(time.Second)
 		}
-		c.lives(2)
-		latest := Source{Location: c.source.Location, Life: LatestLife}
+		c.timelines(2)
+		latest := Source{Location: c.source.Location, Timeline: LatestTimeline}
 		r, err := Open(t.Context(), latest)
 		check(t, err) // So far this looks like a revert of the disks.
 		r.Close()
@@ -276,7 +276,7 @@ func TestStatusShowsThatACloneWasRecovered(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")
 		to := c.openTarget()
-		check(t, to.bucket.Put(t.Context(), records.ReconciledKey(to.lifeID, wire.MaxNumber), strings.NewReader("")))
+		check(t, to.bucket.Put(t.Context(), records.ReconciledKey(to.timelineID, wire.MaxNumber), strings.NewReader("")))
 		c.wait(shutOutListingLasts)
 		packs := c.files("packs/*")
 		c.apply(g, put("k", "v", 0))

@@ -15,9 +15,9 @@ func (s *Shipper) Part() part.Part {
 			part.Handle(ops.ReviewBackupAt, part.Plain(s.handleReviewAt)),
 			part.Handle(ops.SettleBackup, part.Plain(s.handleSettle)),
 			part.Handle(ops.RestoreGroup, s.handleRestoreGroup),
-			part.Handle(ops.ShowLacking, part.Plain(s.handleShowLacking)),
-			part.Handle(ops.SettleLacking, part.Plain(s.handleSettleLacking)),
-			part.Handle(ops.ShowLeftLives, part.Plain(s.handleShowLeftLives)),
+			part.Handle(ops.ShowMissingWrites, part.Plain(s.handleShowMissingWrites)),
+			part.Handle(ops.SettleMissingWrites, part.Plain(s.handleSettleMissingWrites)),
+			part.Handle(ops.ShowLeftTimelines, part.Plain(s.handleShowLeftTimelines)),
 			part.Handle(ops.ShowLastSettings, part.Plain(s.handleShowLastSettings)),
 			part.Handle(ops.ShowHeartbeat, part.Plain(s.handleShowHeartbeat)),
 		},
@@ -29,11 +29,11 @@ func (s *Shipper) Part() part.Part {
 
 // handleReview reports what the backup has that the cluster lacks.
 func (s *Shipper) handleReview(ctx context.Context, q ops.KeyspaceRequest) (ops.BackupReview, error) {
-	return reviewReply(s.Review(ctx, ops.BackupPlace{}, q.Keyspace)), nil
+	return reviewReply(s.Review(ctx, ops.BackupLocation{}, q.Keyspace)), nil
 }
 
-func (s *Shipper) handleReviewAt(ctx context.Context, place ops.BackupPlace) (ops.BackupReview, error) {
-	return reviewReply(s.Review(ctx, place, "")), nil
+func (s *Shipper) handleReviewAt(ctx context.Context, location ops.BackupLocation) (ops.BackupReview, error) {
+	return reviewReply(s.Review(ctx, location, "")), nil
 }
 
 // reviewReply returns the reply for the results of a review. If the backup cannot be read, it says
@@ -49,8 +49,8 @@ func reviewReply(review ops.BackupReview, err error) ops.BackupReview {
 }
 
 // handleSettle records that the operator has dealt with the data that recoveries have lost from the
-// given lives. A life is one history of the cluster in the bucket.
-func (s *Shipper) handleSettle(ctx context.Context, q ops.Lives) (ops.None, error) {
+// given lives. A timeline is one history of the cluster in the bucket.
+func (s *Shipper) handleSettle(ctx context.Context, q ops.Timelines) (ops.None, error) {
 	return ops.None{}, s.Settle(ctx, q.From, q.IDs)
 }
 

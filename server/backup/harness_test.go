@@ -414,8 +414,8 @@ func (r *Reader) histories(ctx context.Context, name string) ([]*keyspaceHistory
 // newestSnapshots returns the newest snapshot of each group, from a listing.
 func (r *Reader) newestSnapshots(ctx context.Context) (map[flotilla.GroupID]piece, error) {
 	newest := map[flotilla.GroupID]piece{}
-	folder := records.GroupsFolder(r.lifeID)
-	return newest, eachHistory(ctx, r.bucket, r.lifeID, folder, func(history *keyspaceHistory) error {
+	folder := records.GroupsFolder(r.timelineID)
+	return newest, eachHistory(ctx, r.bucket, r.timelineID, folder, func(history *keyspaceHistory) error {
 		newest[history.id().Group] = lastPiece(history.ofKind(records.KindSnapshot))
 		return nil
 	})

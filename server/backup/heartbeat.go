@@ -193,8 +193,8 @@ func (h *heartbeatSender) upload(group *errgroup.Group, put func(context.Context
 
 // announceBeat makes the beat that follows read, and tells the nodes of it.
 func (s *Shipper) announceBeat(ctx context.Context, t *target, read storedBeat) storedBeat {
-	beat := s.heartbeats.lastSighting(t).sent.placeAfter(read, s.host.View().Level())
-	beat.Token, beat.Node, beat.Life = rand.Text(), s.host.NodeID(), t.lifeID.String()
+	beat := s.heartbeats.lastSighting(t).sent.nextAfter(read, s.host.View().Level())
+	beat.Token, beat.Node, beat.Timeline = rand.Text(), s.host.NodeID(), t.timelineID.String()
 	s.heartbeats.update(t.heartbeatName(), func(seen *sighting) { seen.sent = sentBeat{storedBeat: beat} })
 	s.tellBeat(ctx, ownBeat{Token: beat.Token})
 	return beat

@@ -177,7 +177,7 @@ func TestDamagedHeartbeatIsNamedAndKept(t *testing.T) {
 		c.wait(shipInterval)
 
 		s := c.nodes[1]
-		shown, _ := s.handleShowHeartbeat(t.Context(), ops.BackupPlace{})
+		shown, _ := s.handleShowHeartbeat(t.Context(), ops.BackupLocation{})
 		_, ofPurge := c.reader().HasWriter(t.Context(), func() (bool, error) { return false, nil })
 		for guard, says := range map[string]any{
 			"the uploads":       s.workErrors.first(workShipping),

@@ -20,8 +20,8 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// The clone does not remember the series in the folder, so it would choose a life of its own.
-func TestCloneFromBeforeTheBackupBeginsNoLife(t *testing.T) {
+// The clone does not remember the series in the folder, so it would choose a timeline of its own.
+func TestCloneFromBeforeTheBackupBeginsNoTimeline(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		c.create("a")
 		clone := c.cloneDisks(1)
@@ -33,11 +33,11 @@ func TestCloneFromBeforeTheBackupBeginsNoLife(t *testing.T) {
 		if wire.CodeOf(err) != wire.CodeConflict {
 			t.Errorf("configuring the clone ends with %v", err)
 		}
-		c.lives(1)
+		c.timelines(1)
 	})
 }
 
-func TestAReaderSeesWhetherALifeHasAWriter(t *testing.T) {
+func TestAReaderSeesWhetherATimelineHasAWriter(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		expect := func(when string, isOwn, want bool, within time.Duration) {
 			t.Helper()
@@ -89,7 +89,7 @@ func TestExcludedCloneLeadsToNoPurge(t *testing.T) {
 		c.wait(2 * heartbeatLapse)
 		c.crash(1)
 		c.wait(2 * heartbeatLapse)
-		if beat, err := clone.nodes[1].handleShowHeartbeat(t.Context(), ops.BackupPlace{}); !beat.IsExcluded {
+		if beat, err := clone.nodes[1].handleShowHeartbeat(t.Context(), ops.BackupLocation{}); !beat.IsExcluded {
 			t.Errorf("the clone says %+v of the heartbeat: %v", beat, err)
 		}
 
@@ -97,8 +97,8 @@ func TestExcludedCloneLeadsToNoPurge(t *testing.T) {
 		c.wait(2 * heartbeatLapse)
 		clone.crash(1)
 		clone.startAll()
-		left, err := clone.nodes[1].handleShowLeftLives(t.Context(), ops.None{})
-		if len(left.Lives) > 0 || left.KnowsAllPlaces || err != nil {
+		left, err := clone.nodes[1].handleShowLeftTimelines(t.Context(), ops.None{})
+		if len(left.Timelines) > 0 || left.KnowsAllLocations || err != nil {
 			t.Errorf("the clone has left %+v: %v", left, err)
 		}
 	})
@@ -112,8 +112,8 @@ func TestCloneThatLeavesAtOnceLeadsToNoPurge(t *testing.T) {
 		clone.startAll()
 		c.wait(heartbeatPoll)
 		check(t, clone.nodes[1].ForceStop(t.Context()))
-		left, err := clone.nodes[1].handleShowLeftLives(t.Context(), ops.None{})
-		if len(left.Lives) > 0 || err != nil {
+		left, err := clone.nodes[1].handleShowLeftTimelines(t.Context(), ops.None{})
+		if len(left.Timelines) > 0 || err != nil {
 			t.Errorf("the clone has left %+v: %v", left, err)
 		}
 	})
@@ -142,10 +142,10 @@ func TestAdmittedCloneComparesTheFolder(t *testing.T) {
 		c.crash(1)
 		check(t, s.Configure(t.Context(), catalog.Backup{To: c.source.URL}))
 		c.wait(4 * shipInterval)
-		lives := c.lives(2)
-		c.source.Life = lives[0].ID
+		timelines := c.timelines(2)
+		c.source.Timeline = timelines[0].ID
 		c.expect("a", Moment{}, original)
-		c.source.Life = lives[1].ID
+		c.source.Timeline = timelines[1].ID
 		c.expect("a", Moment{}, lab)
 	})
 }
@@ -173,9 +173,9 @@ func TestRecoveredCloneStaysOutOfTheBackup(t *testing.T) {
 		c.keepsBucket("a rehearsal", func() {
 			clone.start(1)
 			clone.recoverWithout([]flotilla.NodeID{2, 3})
-			// The backup is ahead of the clone, which therefore begins a life.
-			if newLife, err := clone.nodes[1].PrepareRecovery(t.Context(), ops.BackupPlace{}, g, 1); !newLife || err != nil {
-				t.Errorf("the preparation gives %v, %v", newLife, err)
+			// The backup is ahead of the clone, which therefore begins a timeline.
+			if newTimeline, err := clone.nodes[1].PrepareRecovery(t.Context(), ops.BackupLocation{}, g, 1); !newTimeline || err != nil {
+				t.Errorf("the preparation gives %v, %v", newTimeline, err)
 			}
 			err := recoverInPlace(t.Context(), groupsAt(clone.nodes[1].host), g)
 			check(t, err)
@@ -363,13 +363,13 @@ func TestObjectThatCannotBeReplacedIsReported(t *testing.T) {
 		key     func(wire.ClusterID) string
 		rewrite func(*cluster)
 	}{
-		"the floor":  {records.FloorKey, (*cluster).sort},
+		"the floor":  {records.SortedUpToKey, (*cluster).sort},
 		"the digest": {records.CatalogDigestKey, func(c *cluster) { c.createBackedUp("b") }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 				c.createBackedUp("a")
-				key := tc.key(c.openTarget().lifeID)
+				key := tc.key(c.openTarget().timelineID)
 				file := filepath.Join(c.source.URL, key)
 				check(t, os.Remove(file))
 				check(t, os.Mkdir(file, 0o700))

@@ -45,9 +45,9 @@ type storedBeat struct {
 
 // heartbeatKeys are the objects of one cluster's heartbeat. place is the backup location.
 type heartbeatKeys struct {
-	bucket  bucket.Bucket
-	cluster wire.ClusterID
-	place   string
+	bucket   bucket.Bucket
+	cluster  wire.ClusterID
+	location string
 }
 
 func (t *target) heartbeatKeys() heartbeatKeys {
@@ -56,7 +56,7 @@ func (t *target) heartbeatKeys() heartbeatKeys {
 
 // name returns the object of a generation as an operator finds it.
 func (k heartbeatKeys) name(generation uint64) string {
-	return strings.TrimSuffix(k.place, "/") + "/" + records.HeartbeatKey(k.cluster, generation)
+	return strings.TrimSuffix(k.location, "/") + "/" + records.HeartbeatKey(k.cluster, generation)
 }
 
 // find returns the present beat, from a listing.
@@ -131,7 +131,7 @@ func (k heartbeatKeys) list(ctx context.Context, after uint64) (generations []ui
 	}
 	for o, err := range k.bucket.List(storage.PastDeleted(ctx, start), folder) {
 		if err != nil {
-			return nil, fmt.Errorf("cannot list the heartbeats in %s/%s: %w", strings.TrimSuffix(k.place, "/"), folder, err)
+			return nil, fmt.Errorf("cannot list the heartbeats in %s/%s: %w", strings.TrimSuffix(k.location, "/"), folder, err)
 		}
 		if generation, ours := records.HeartbeatGeneration(k.cluster, o.Key); ours && generation > after {
 			generations = append(generations, generation)
@@ -171,15 +171,15 @@ func (k heartbeatKeys) sweep(ctx context.Context, read, stored storedBeat, after
 	return k.bucket.Delete(ctx, keys)
 }
 
-// sentBeat is the last beat that a node has tried to store at a place.
+// sentBeat is the last beat that a node has tried to store at a location.
 type sentBeat struct {
 	storedBeat
 	hasFailed bool
 }
 
-// placeAfter returns a beat with only the fields that say where it goes, given the beat that was
+// nextAfter returns a beat with only the fields that say where it goes, given the beat that was
 // just read. The count of versions travels in the beats, so it survives a restart or a new leader.
-func (last sentBeat) placeAfter(read storedBeat, at level.Level) (next storedBeat) {
+func (last sentBeat) nextAfter(read storedBeat, at level.Level) (next storedBeat) {
 	if at < level.Version11 {
 		return storedBeat{}
 	}

@@ -44,7 +44,7 @@ func newBeater(t *testing.T) *beater {
 	check(t, err)
 	check(t, bucket.Prepare(b))
 	versions := map[string]int{}
-	return &beater{t: t, keys: heartbeatKeys{bucket: limitedBucket{b, versions}, place: dir}, versions: versions}
+	return &beater{t: t, keys: heartbeatKeys{bucket: limitedBucket{b, versions}, location: dir}, versions: versions}
 }
 
 func (b *beater) key(generation uint64) string {
@@ -56,7 +56,7 @@ func (b *beater) beat(at level.Level) bool {
 	read, err := b.keys.find(b.t.Context())
 	check(b.t, err)
 	b.beats++
-	beat := b.sent.placeAfter(read, at)
+	beat := b.sent.nextAfter(read, at)
 	beat.Token = fmt.Sprint(b.beats)
 	b.sent = sentBeat{beat, b.keys.put(b.t.Context(), beat) != nil}
 	if !b.sent.hasFailed && beat.generation != read.generation {

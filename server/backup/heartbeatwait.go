@@ -45,11 +45,11 @@ func (s *Shipper) awaitFolder(ctx context.Context, t *target) error {
 	return seen.refusal()
 }
 
-// learnWhosePlace runs before the backup leaves a place. If the heartbeat there may still be that
-// of another cluster, it waits to find out. Nobody watches it afterwards, and a clone would go on
-// to take its original's backup for a former one of its own. No failure holds up the move.
-func (s *Shipper) learnWhosePlace(ctx context.Context, place catalog.Backup) {
-	t, err := s.open(place)
+// learnWhoseLocation runs before the backup leaves a location. If the heartbeat there may still be
+// that of another cluster, it waits to find out. Nobody watches it afterwards, and a clone would go
+// on to take its original's backup for a former one of its own. No failure holds up the move.
+func (s *Shipper) learnWhoseLocation(ctx context.Context, location catalog.Backup) {
+	t, err := s.open(location)
 	if err != nil {
 		return
 	}
@@ -108,8 +108,8 @@ func (s *Shipper) tryBeat(ctx context.Context, t *target, read storedBeat) (beat
 	return beat, err
 }
 
-// HasWriter reports whether a running cluster uploads to the life that r reads. It waits until the
-// heartbeat has advanced or lapsed. isOwn says whether the present beat is that of the caller's
+// HasWriter reports whether a running cluster uploads to the timeline that r reads. It waits until
+// the heartbeat has advanced or lapsed. isOwn says whether the present beat is that of the caller's
 // cluster, which does not count. It is exported for flotilla's own packages.
 func (r *Reader) HasWriter(ctx context.Context, isOwn func() (bool, error)) (bool, error) {
 	keys, epoch := heartbeatKeys{withoutRetries(r.bucket), r.Cluster(), r.url}, time.Now()
@@ -121,7 +121,7 @@ func (r *Reader) HasWriter(ctx context.Context, isOwn func() (bool, error)) (boo
 			return seen.Watch, err
 		}
 		look := lookOf(beat, epoch, began)
-		if beat.Token != "" && !beat.Stopped && beat.Life == r.Life() {
+		if beat.Token != "" && !beat.Stopped && beat.Timeline == r.Timeline() {
 			own, err := isOwn()
 			if err != nil {
 				return seen.Watch, err
@@ -133,34 +133,34 @@ func (r *Reader) HasWriter(ctx context.Context, isOwn func() (bool, error)) (boo
 		return seen.Watch, nil
 	}
 	isEnough := func(w heartbeat.Watch) bool {
-		return w.IsFree() || (seen.beat.Token != "" && seen.beat.Life != r.Life())
+		return w.IsFree() || (seen.beat.Token != "" && seen.beat.Timeline != r.Timeline())
 	}
 	_, runs, err := heartbeat.Await(look, pauseIn(ctx), isEnough)
 	return runs, err
 }
 
-// isExcluded reports whether another cluster keeps this node out of a place for good.
-func (s *Shipper) isExcluded(place catalog.Backup) bool {
-	return slices.Contains(s.heartbeats.exclusions(), heartbeatName(s.cluster(), place))
+// isExcluded reports whether another cluster keeps this node out of a location for good.
+func (s *Shipper) isExcluded(location catalog.Backup) bool {
+	return slices.Contains(s.heartbeats.exclusions(), heartbeatName(s.cluster(), location))
 }
 
 // handleShowHeartbeat looks at the heartbeat for a recovery or a purge. It reports an own beat too,
 // because that may only be the last that the survivors were told of before they were cut off.
-func (s *Shipper) handleShowHeartbeat(ctx context.Context, named ops.BackupPlace) (none ops.Heartbeat, _ error) {
+func (s *Shipper) handleShowHeartbeat(ctx context.Context, named ops.BackupLocation) (none ops.Heartbeat, _ error) {
 	own := s.host.View().Backup()
 	if own.IsZero() && !named.IsNamed() {
 		return none, nil
 	}
-	// The function may outlast readPlace, so it hands its result over through a channel.
+	// The function may outlast readLocation, so it hands its result over through a channel.
 	found := make(chan sighting, 1)
-	look := func(ctx context.Context, t *target, _ map[wire.ClusterID]foundLife) error {
+	look := func(ctx context.Context, t *target, _ map[wire.ClusterID]foundTimeline) error {
 		seen, err := s.lookAtHeartbeat(ctx, t)
 		found <- seen
 		return err
 	}
 	settings, _, err := s.locate(ctx, own, named)
 	if err == nil {
-		err = s.readPlace(ctx, settings, reachTimeout, look)
+		err = s.readLocation(ctx, settings, reachTimeout, look)
 	}
 	if err != nil {
 		return ops.Heartbeat{Error: err.Error()}, nil

@@ -82,7 +82,7 @@ func lookOf(beat storedBeat, epoch, began time.Time) heartbeat.Look {
 	}
 }
 
-// heartbeats is what a node knows of the heartbeats at all places that it has looked at.
+// heartbeats is what a node knows of the heartbeats at all locations that it has looked at.
 type heartbeats struct {
 	// mu guards own and watches, and each sighting there.
 	mu sync.Mutex
@@ -122,11 +122,11 @@ func (s *Shipper) loadHeartbeats() {
 	}
 }
 
-// heartbeatName identifies the heartbeat of t's folder among those of all places.
+// heartbeatName identifies the heartbeat of t's folder among those of all locations.
 func (t *target) heartbeatName() string { return heartbeatName(t.cluster, t.settings) }
 
 func heartbeatName(cluster wire.ClusterID, settings catalog.Backup) string {
-	return records.HeartbeatKey(cluster, 0) + " at " + backupLocationOf(settings).place
+	return records.HeartbeatKey(cluster, 0) + " at " + backupLocationOf(settings).location
 }
 
 // exclusions returns the sorted names of the heartbeats that keep this node out for good.

@@ -32,27 +32,27 @@ const intentLifetime = 7 * 24 * time.Hour
 // putPiece first stores an intent, except for records.KindBegan, which the inventory does not list.
 func (t *target) putPiece(ctx context.Context, e records.Extent, fill func(*records.ObjectWriter) error) error {
 	if e.Kind != records.KindBegan {
-		err := t.bucket.Put(ctx, e.IntentKey(t.lifeID), strings.NewReader(formatTime(time.Now().UnixMilli())))
+		err := t.bucket.Put(ctx, e.IntentKey(t.timelineID), strings.NewReader(formatTime(time.Now().UnixMilli())))
 		if err != nil {
 			return err
 		}
 	}
-	return putObject(ctx, t.bucket, e.Key(t.lifeID), t.writer(), fill)
+	return putObject(ctx, t.bucket, e.Key(t.timelineID), t.writer(), fill)
 }
 
 // listIntents returns the objects that are announced below folder, or all if folder is empty.
 func listIntents(
 	ctx context.Context,
 	b bucket.Bucket,
-	life wire.ClusterID,
+	timeline wire.ClusterID,
 	folder string,
 ) (intents []records.Extent, _ error) {
-	for o, err := range b.List(ctx, records.IntentsFolder(life)) {
+	for o, err := range b.List(ctx, records.IntentsFolder(timeline)) {
 		if err != nil {
 			return nil, fmt.Errorf("list the intents: %w", err)
 		}
-		e, ours := records.ParseIntentKey(life, o.Key)
-		if ours && strings.HasPrefix(e.Key(life), folder) {
+		e, ours := records.ParseIntentKey(timeline, o.Key)
+		if ours && strings.HasPrefix(e.Key(timeline), folder) {
 			intents = append(intents, e)
 		}
 	}
@@ -98,7 +98,7 @@ func (r *Reader) findUploaded(ctx context.Context, intents []records.Extent) ([]
 func (r *Reader) findAnnounced(ctx context.Context, intents []records.Extent) ([]piece, error) {
 	byFolder := map[string][]string{}
 	for _, e := range intents {
-		key := e.Key(r.lifeID)
+		key := e.Key(r.timelineID)
 		byFolder[path.Dir(key)+"/"] = append(byFolder[path.Dir(key)+"/"], key)
 	}
 	var prefixes []string
@@ -128,7 +128,7 @@ func (v *inventory) deleteFulfilled(ctx context.Context, t *target, intents []re
 		}
 		givenUp := time.Since(timeAt(e.Last)) > intentLifetime
 		if givenUp || slices.ContainsFunc(v.entries[records.HistoryID{Name: e.Name, Group: e.Group}], covers) {
-			keys = append(keys, e.IntentKey(t.lifeID))
+			keys = append(keys, e.IntentKey(t.timelineID))
 		}
 	}
 	if len(keys) == 0 {

@@ -27,7 +27,7 @@ import (
 //   - An intent is a small object that announces a direct upload to a group's folder.
 //   - An audit is a periodic check that lists all folders, and stores a new inventory.
 //   - A part is one object in records.InventoryFolder. The inventory is the union of its parts.
-//   - A life is one history of the cluster in the bucket, and names its top folder.
+//   - A timeline is one history of the cluster in the bucket, and names its top folder.
 //
 // Every object of the newest state can be found through a pack, an intent or a part. These rules
 // keep that true through crashes, and with several coordinators:
@@ -130,7 +130,7 @@ func (v *inventory) trim(id records.HistoryID) {
 		return
 	}
 
-	// The life is only a part of the pieces' keys, which a timeline ignores.
+	// The timeline is only a part of the pieces' keys, which a timeline ignores.
 	times := newTimeOrder(&keyspaceHistory{v.pieces(wire.ClusterID{}, id)})
 	if len(times.falls()) > 0 {
 		v.disordered[id] = true
@@ -163,10 +163,10 @@ func sortedEntries(entries []records.InventoryEntry) []records.InventoryEntry {
 }
 
 // pieces returns the objects that the inventory lists for one history.
-func (v *inventory) pieces(life wire.ClusterID, id records.HistoryID) []piece {
+func (v *inventory) pieces(timeline wire.ClusterID, id records.HistoryID) []piece {
 	pieces := make([]piece, len(v.entries[id]))
 	for i, x := range v.entries[id] {
-		pieces[i] = pieceOf(life, id, x)
+		pieces[i] = pieceOf(timeline, id, x)
 	}
 	return pieces
 }
@@ -185,7 +185,7 @@ func entryOf(p piece) records.InventoryEntry {
 }
 
 // pieceOf is the reverse of entryOf.
-func pieceOf(life wire.ClusterID, id records.HistoryID, x records.InventoryEntry) piece {
+func pieceOf(timeline wire.ClusterID, id records.HistoryID, x records.InventoryEntry) piece {
 	e := records.Extent{
 		Kind:     x.Kind,
 		Group:    id.Group,
@@ -196,33 +196,33 @@ func pieceOf(life wire.ClusterID, id records.HistoryID, x records.InventoryEntry
 		First:    x.First,
 		Last:     x.Last,
 	}
-	return piece{Extent: e, object: bucket.Object{Key: e.Key(life), Size: x.Size}}
+	return piece{Extent: e, object: bucket.Object{Key: e.Key(timeline), Size: x.Size}}
 }
 
 // put stores the inventory as a new part, and returns its key. It seals the part if the inventory
 // is complete. It deletes nothing.
-func (v *inventory) put(ctx context.Context, b bucket.Bucket, life wire.ClusterID) (key string, err error) {
+func (v *inventory) put(ctx context.Context, b bucket.Bucket, timeline wire.ClusterID) (key string, err error) {
 	var stored records.InventoryPart
 	for id, entries := range v.entries {
 		history := records.InventoryHistory{ID: id, Entries: entries, Disordered: v.disordered[id]}
 		stored.Histories = append(stored.Histories, history)
 	}
 
-	key = records.NewPartKey(life)
+	key = records.NewPartKey(timeline)
 	if !v.complete {
-		stored.Seal, err = readerOf(b, life).sealAfterLoss(ctx, key)
+		stored.Seal, err = readerOf(b, timeline).sealAfterLoss(ctx, key)
 		if err != nil {
 			return "", err
 		}
 	}
 
 	ctx, stamps := storage.WatchStamps(ctx)
-	err = putPart(ctx, b, life, key, stored)
+	err = putPart(ctx, b, timeline, key, stored)
 	if err == nil && v.complete {
-		err = putPart(ctx, b, life, records.NewPartKey(life), records.InventoryPart{Seal: sealOf(key, stamps)})
+		err = putPart(ctx, b, timeline, records.NewPartKey(timeline), records.InventoryPart{Seal: sealOf(key, stamps)})
 	}
 	if err == nil {
-		err = noteLastPart(ctx, b, life, key)
+		err = noteLastPart(ctx, b, timeline, key)
 	}
 	return key, err
 }
@@ -231,19 +231,19 @@ func (v *inventory) put(ctx context.Context, b bucket.Bucket, life wire.ClusterI
 func putPart(
 	ctx context.Context,
 	b bucket.Bucket,
-	life wire.ClusterID,
+	timeline wire.ClusterID,
 	key string,
 	stored records.InventoryPart,
 ) error {
-	unencrypted := records.ObjectWriter{Index: records.Index{Cluster: life}}
+	unencrypted := records.ObjectWriter{Index: records.Index{Cluster: timeline}}
 	return putObject(ctx, verifyingBucket{retryingBucket{b}}, key, unencrypted, func(w *records.ObjectWriter) error {
 		return w.AddSmall(records.InventoryExtent, records.Ties{}, stored.Encode())
 	})
 }
 
 // store stores the inventory as a new part, and then deletes the parts that it replaces.
-func (v *inventory) store(ctx context.Context, b bucket.Bucket, life wire.ClusterID) error {
-	if _, err := v.put(ctx, b, life); err != nil {
+func (v *inventory) store(ctx context.Context, b bucket.Bucket, timeline wire.ClusterID) error {
+	if _, err := v.put(ctx, b, timeline); err != nil {
 		return fmt.Errorf("store the inventory: %w", err)
 	}
 	return v.deleteReplaced(ctx, b)
@@ -264,8 +264,8 @@ func (v *inventory) deleteReplaced(ctx context.Context, b bucket.Bucket) error {
 	return b.Delete(ctx, keys)
 }
 
-func listInventory(ctx context.Context, b bucket.Bucket, life wire.ClusterID) (parts []bucket.Object, _ error) {
-	for o, err := range b.List(ctx, records.InventoryFolder(life)) {
+func listInventory(ctx context.Context, b bucket.Bucket, timeline wire.ClusterID) (parts []bucket.Object, _ error) {
+	for o, err := range b.List(ctx, records.InventoryFolder(timeline)) {
 		if err != nil {
 			return nil, fmt.Errorf("list the inventory: %w", err)
 		}
@@ -286,7 +286,7 @@ var errInventoryUnusable = errors.New("the inventory cannot be used until the ne
 // With errInventoryUnusable it returns the union of the parts that it could read. That is not
 // complete, but still shows what was uploaded.
 func (r *Reader) readInventory(ctx context.Context) (*inventory, error) {
-	parts, err := listInventory(ctx, r.bucket, r.lifeID)
+	parts, err := listInventory(ctx, r.bucket, r.timelineID)
 	switch {
 	case err != nil:
 		return nil, err
@@ -300,7 +300,7 @@ func (r *Reader) readInventory(ctx context.Context) (*inventory, error) {
 	for range rereads {
 		var readErr error
 		v, readErr = r.readNeededParts(ctx, parts)
-		again, err := listInventory(ctx, r.bucket, r.lifeID)
+		again, err := listInventory(ctx, r.bucket, r.timelineID)
 		switch {
 		case err != nil:
 			return nil, err
@@ -370,7 +370,7 @@ func (r *Reader) readParts(ctx context.Context, parts []bucket.Object) (*invento
 		return v, err
 	}
 	v.complete, v.sealBroken = isSealed(parts, seals, stamps)
-	v.rolledBack = v.complete && lacksLastPart(parts, lastPart)
+	v.rolledBack = v.complete && isMissingLastPart(parts, lastPart)
 	v.complete = v.complete && !v.rolledBack
 	return v, nil
 }
@@ -419,7 +419,7 @@ func (v *inventory) merge(histories []records.InventoryHistory) {
 // r.usedInventory.
 func (r *Reader) eachSorted(ctx context.Context, name string, need scope, visit func(*keyspaceHistory) error) error {
 	if need == newestState {
-		v, err := r.currentInventory(ctx, records.KeyspacesFolder(r.lifeID, name))
+		v, err := r.currentInventory(ctx, records.KeyspacesFolder(r.timelineID, name))
 		switch {
 		case errors.Is(err, errInventoryUnusable):
 			saved.ExplainListing(ctx, err.Error())
@@ -429,16 +429,16 @@ func (r *Reader) eachSorted(ctx context.Context, name string, need scope, visit 
 			saved.ExplainListing(ctx, v.whyIncomplete())
 		default:
 			r.usedInventory, r.disordered = true, v.disordered
-			return v.each(r.lifeID, name, visit)
+			return v.each(r.timelineID, name, visit)
 		}
 	}
-	return eachHistory(ctx, r.bucket, r.lifeID, records.KeyspacesFolder(r.lifeID, name), visit)
+	return eachHistory(ctx, r.bucket, r.timelineID, records.KeyspacesFolder(r.timelineID, name), visit)
 }
 
 // currentInventory returns the inventory. If it is complete, the objects that intents have
 // announced below folder, and that exist, are added to it.
 func (r *Reader) currentInventory(ctx context.Context, folder string) (*inventory, error) {
-	intents, err := listIntents(ctx, r.bucket, r.lifeID, folder)
+	intents, err := listIntents(ctx, r.bucket, r.timelineID, folder)
 	if err != nil {
 		return nil, err
 	}
@@ -468,7 +468,7 @@ func (v *inventory) with(pieces []piece) *inventory {
 }
 
 // each visits the histories of the keyspace name, or of all keyspaces if name is empty.
-func (v *inventory) each(life wire.ClusterID, name string, visit func(*keyspaceHistory) error) error {
+func (v *inventory) each(timeline wire.ClusterID, name string, visit func(*keyspaceHistory) error) error {
 	ids := slices.SortedFunc(maps.Keys(v.entries), func(a, b records.HistoryID) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Group, b.Group))
 	})
@@ -476,7 +476,7 @@ func (v *inventory) each(life wire.ClusterID, name string, visit func(*keyspaceH
 		if id.Name == "" || (name != "" && id.Name != name) {
 			continue
 		}
-		if err := visit(&keyspaceHistory{v.pieces(life, id)}); err != nil {
+		if err := visit(&keyspaceHistory{v.pieces(timeline, id)}); err != nil {
 			return err
 		}
 	}
@@ -487,8 +487,8 @@ func (v *inventory) each(life wire.ClusterID, name string, visit func(*keyspaceH
 // new part also lists the objects that intents have announced, and those intents are then deleted.
 // It reports whether the inventory is complete.
 func (t *target) mergeInventory(ctx context.Context) (complete bool, _ error) {
-	r := readerOf(t.bucket, t.lifeID)
-	intents, err := listIntents(ctx, r.bucket, r.lifeID, "")
+	r := readerOf(t.bucket, t.timelineID)
+	intents, err := listIntents(ctx, r.bucket, r.timelineID, "")
 	if err != nil {
 		return false, err
 	}
@@ -503,7 +503,7 @@ func (t *target) mergeInventory(ctx context.Context) (complete bool, _ error) {
 
 	v = v.with(uploaded)
 	if !v.isMerged() || len(uploaded) > 0 {
-		if err := v.store(ctx, t.bucket, t.lifeID); err != nil {
+		if err := v.store(ctx, t.bucket, t.timelineID); err != nil {
 			return false, err
 		}
 	}
@@ -519,7 +519,7 @@ func (v *inventory) isMerged() bool {
 }
 
 // dropFromInventory removes the groups ids, whose objects are purged from the backup, from the
-// inventory. That cannot be left to the next audit, because only the current life is audited.
+// inventory. That cannot be left to the next audit, because only the current timeline is audited.
 func (r *Reader) dropFromInventory(ctx context.Context, ids []wire.GroupID) error {
 	v, err := r.readInventory(ctx)
 	// The readable parts of an unusable inventory would show the purged keyspaces as lost.
@@ -535,7 +535,7 @@ func (r *Reader) dropFromInventory(ctx context.Context, ids []wire.GroupID) erro
 		return nil
 	}
 
-	key, err := rest.put(ctx, r.bucket, r.lifeID)
+	key, err := rest.put(ctx, r.bucket, r.timelineID)
 	if err == nil {
 		// Keep the old parts if the nodes could not read the new one, because of its owner in the
 		// file system.

@@ -56,12 +56,12 @@ func TestWayBackAsksAsMuchAfterAYearAsAfterADay(t *testing.T) {
 		followers := []flotilla.GroupID{c.importFollower("b", 5), c.importFollower("c", 5)}
 		c.wait(2 * shipInterval)
 		ctx := t.Context()
-		compared, err := c.nodes[1].Compare(ctx, ops.BackupPlace{}, lost)
+		compared, err := c.nodes[1].Compare(ctx, ops.BackupLocation{}, lost)
 		check(t, err)
 		copies := []ops.BackupCopy{compared.Copies[lost[0].Group]}
 		ways := map[string]func() error{
 			"comparing": func() error {
-				_, err := c.nodes[1].Compare(ctx, ops.BackupPlace{}, lost)
+				_, err := c.nodes[1].Compare(ctx, ops.BackupLocation{}, lost)
 				return err
 			},
 			"reconciling": func() error {
@@ -176,7 +176,7 @@ func TestWayBackAsksAsMuchAfterAYearAsAfterADay(t *testing.T) {
 
 // dropInventory leaves the folder as version 0.5 or an earlier one would have written it.
 func dropInventory(t *testing.T, to *target) {
-	parts, err := listInventory(t.Context(), to.bucket, to.lifeID)
+	parts, err := listInventory(t.Context(), to.bucket, to.timelineID)
 	check(t, err)
 	check(t, (&inventory{replaces: parts}).deleteReplaced(t.Context(), to.bucket))
 }
@@ -190,7 +190,7 @@ func TestLongComparisonGoesOnInTheNextRequest(t *testing.T) {
 		var listed []uint64
 		for len(listed) < 10 {
 			ctx, cancel := context.WithTimeout(t.Context(), 12*time.Second)
-			compared, err := c.nodes[1].Compare(ctx, ops.BackupPlace{}, lost)
+			compared, err := c.nodes[1].Compare(ctx, ops.BackupLocation{}, lost)
 			cancel()
 			if still, ok := errors.AsType[*ops.StillListing](err); ok {
 				listed = append(listed, still.Objects)

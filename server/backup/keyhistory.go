@@ -86,9 +86,9 @@ type KeyHistory struct {
 	// for. Latest says that the backup of Group ends there.
 	Complete time.Time
 	Latest   bool
-	// MayLackWrites says that the tenant may have made further changes by the time Complete: at
+	// MayMissWrites says that the tenant may have made further changes by the time Complete: at
 	// another site, or before a recovery that has lost them.
-	MayLackWrites bool
+	MayMissWrites bool
 	// Missing, unless it is nil, describes the first stretch of the period whose changes are not
 	// listed, or may not be. What precedes an EntryBegin or an EntryRestore does not count, nor
 	// does the time after the backup's end.
@@ -190,7 +190,7 @@ func (a *account) readKeyHistory(ctx context.Context, q KeyQuery, h *KeyHistory)
 		}
 
 		wasElsewhere = x.takesNoWrites || slices.Contains(q.TakenOver, l.base.Group)
-		h.MayLackWrites = wasElsewhere || x.precedesRecovery
+		h.MayMissWrites = wasElsewhere || x.precedesRecovery
 		h.Group, h.Revision = l.base.Group, x.revision
 		h.Complete, h.Latest = q.Until, !stopped && l.afterGap == nil
 		if stopped {

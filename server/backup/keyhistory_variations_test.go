@@ -121,8 +121,8 @@ func TestATimeBeforeARecoveryIsInDoubt(t *testing.T) {
 				Name: "a", Groups: []wire.GroupID{s.Group}, Keys: mvccwire.PrefixRange(nil), Since: early, Until: at,
 			})
 			check(t, err)
-			if s.PrecedesRecovery() != want || h.MayLackWrites != want {
-				t.Errorf("at %v: the state says %t and the history %t, want %t", at, s.PrecedesRecovery(), h.MayLackWrites, want)
+			if s.PrecedesRecovery() != want || h.MayMissWrites != want {
+				t.Errorf("at %v: the state says %t and the history %t, want %t", at, s.PrecedesRecovery(), h.MayMissWrites, want)
 			}
 			check(t, errors.Join(s.Close(), h.Close()))
 		}

@@ -58,13 +58,13 @@ type piece struct {
 //     pieces agree, unless the folder mixes two histories (see ErrMixed).
 type keyspaceHistory struct{ pieces []piece }
 
-// eachHistory lists a folder, and calls visit with the history of each group in it. life is the id
-// under which the cluster's objects are stored, and objects with other keys are ignored.
+// eachHistory lists a folder, and calls visit with the history of each group in it. timeline is the
+// id under which the cluster's objects are stored, and objects with other keys are ignored.
 // eachHistory does not look into packs.
 func eachHistory(
 	ctx context.Context,
 	b bucket.Bucket,
-	life wire.ClusterID,
+	timeline wire.ClusterID,
 	folder string,
 	visit func(*keyspaceHistory) error,
 ) error {
@@ -73,7 +73,7 @@ func eachHistory(
 		if err != nil {
 			return fmt.Errorf("list %s: %w", folder, err)
 		}
-		e, ours := records.ParseKey(life, o.Key)
+		e, ours := records.ParseKey(timeline, o.Key)
 		if !ours {
 			continue
 		}
@@ -229,7 +229,7 @@ func chooseChain(histories []*keyspaceHistory, m Moment) (chain, error) {
 		// If this history's keyspace had the name at the moment m, an earlier history would be the
 		// wrong keyspace, so fail. The exception is a time that the user has copied from the list
 		// of an earlier history's spans.
-		if history.lacksBaseFor(m) && !slices.ContainsFunc(histories[:historyIndex], m.isListedFor) {
+		if history.isMissingBaseFor(m) && !slices.ContainsFunc(histories[:historyIndex], m.isListedFor) {
 			return chain{}, fmt.Errorf("%w: the base snapshot for that time has expired, is missing, "+
 				"or was not taken yet; it has %s%s",
 				ErrNoMoment, describeSpans([]*keyspaceHistory{history}), offerEarlier(histories[:historyIndex], m))
@@ -331,14 +331,14 @@ func (m Moment) isListedFor(history *keyspaceHistory) bool {
 	})
 }
 
-// lacksBaseFor reports whether the keyspace existed at m, although the history has no base that
+// isMissingBaseFor reports whether the keyspace existed at m, although the history has no base that
 // early. A restore must not fall back to an earlier history of the name then. Any of three things
 // shows that the keyspace existed:
 //   - There are changes from that time.
-//   - The retention has removed the first base, and has left a marker in its place
+//   - The retention has removed the first base, and has left a marker in its location
 //     (records.KindBegan).
 //   - m lies between the keyspace's creation and its first base (see awaited).
-func (history *keyspaceHistory) lacksBaseFor(m Moment) bool {
+func (history *keyspaceHistory) isMissingBaseFor(m Moment) bool {
 	has := func(k records.Kind) bool {
 		return slices.ContainsFunc(history.pieces, func(p piece) bool {
 			return p.Kind == k && !m.precedes(p)
@@ -425,7 +425,7 @@ func describeSpans(histories []*keyspaceHistory) string {
 }
 
 // compareIDs orders histories by name and group id. That is the order in which the groups were
-// made, which need not be the one in which they have had the name (see holders.go).
+// made, which need not be the one in which they have had the name (see nameowners.go).
 func compareIDs(a, b *keyspaceHistory) int {
 	return cmp.Or(cmp.Compare(a.id().Name, b.id().Name), cmp.Compare(a.id().Group, b.id().Group))
 }

@@ -13,11 +13,11 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// A position only says what was once uploaded. The place may have lost that since the last audit,
-// as when a share is replaced by a stale copy. So the leader takes a last look at the place before
-// a keyspace is deleted or discarded, and before the backup stops. That is an audit of one group:
-// it lists the packs and the folder of one name, and reads only those indexes of packs that the
-// node does not have yet.
+// A position only says what was once uploaded. The location may have lost that since the last
+// audit, as when a share is replaced by a stale copy. So the leader takes a last look at the
+// location before a keyspace is deleted or discarded, and before the backup stops. That is an audit
+// of one group: it lists the packs and the folder of one name, and reads only those indexes of
+// packs that the node does not have yet.
 
 const (
 	// lookTimeout bounds one look. A look at a slow bucket outlasts the call that has begun it, and
@@ -27,8 +27,8 @@ const (
 )
 
 var (
-	errLookPending = errors.New("the bucket has yet to answer")
-	errPlaceLacks  = errors.New("the bucket has lost objects")
+	errLookPending       = errors.New("the bucket has yet to answer")
+	errMissingAtLocation = errors.New("the bucket has lost objects")
 )
 
 // lastLooks has the looks that run, and those whose result nobody has taken.
@@ -73,7 +73,7 @@ type packListing struct {
 }
 
 // current returns a listing that has begun after the call, and makes one with list if need be. An
-// earlier one could lack the keyspace's last pack, or show one that the place has lost since.
+// earlier one could lack the keyspace's last pack, or show one that the location has lost since.
 func (p *sharedPacks) current(ctx context.Context, list func() packListing) *packListing {
 	tooEarly := p.begun.Load()
 	select {
@@ -90,7 +90,7 @@ func (p *sharedPacks) current(ctx context.Context, list func() packListing) *pac
 	return p.last
 }
 
-// confirmStored returns nil if the place has all that a restore of the group's position needs.
+// confirmStored returns nil if the location has all that a restore of the group's position needs.
 // It returns errLookPending if it cannot tell within shipNowTimeout.
 func (s *Shipper) confirmStored(ctx context.Context, at position) error {
 	looks, id := &s.deletions.looks, lookID{s.syncSeries(), at.Group, at.Index}
@@ -180,14 +180,14 @@ func (s *Shipper) lookAt(series uint64, at position, packs *sharedPacks) error {
 		s.tracker.markPending(at.Group, time.Now().UnixMilli())
 	}
 	s.broadcastAuditMessage(ctx, auditMessage{Series: series, Wanted: true})
-	return errPlaceLacks
+	return errMissingAtLocation
 }
 
-// listStored returns what the place has of the group of at. Of a group that is not a keyspace, that
-// is only its newest snapshot.
+// listStored returns what the location has of the group of at. Of a group that is not a keyspace,
+// that is only its newest snapshot.
 func (s *Shipper) listStored(ctx context.Context, t *target, at position, packs *sharedPacks) (*keyspaceHistory, error) {
 	if at.Name == "" {
-		newest, found, err := readerOf(t.bucket, t.lifeID).newestSnapshot(ctx, at.Group)
+		newest, found, err := readerOf(t.bucket, t.timelineID).newestSnapshot(ctx, at.Group)
 		if !found {
 			return &keyspaceHistory{}, err
 		}
@@ -198,7 +198,7 @@ func (s *Shipper) listStored(ctx context.Context, t *target, at position, packs 
 		// The listing also serves later looks, so it does not end with this one's time.
 		ctx, cancel := context.WithTimeout(s.ctx, lookTimeout)
 		defer cancel()
-		r := readerOf(t.bucket, t.lifeID)
+		r := readerOf(t.bucket, t.timelineID)
 		defer s.comparisons.share(r)()
 		objects, err := r.readPacks(ctx)
 		return packListing{reader: r, packs: objects, err: err}
@@ -208,8 +208,8 @@ func (s *Shipper) listStored(ctx context.Context, t *target, at position, packs 
 	}
 
 	// A reader is not safe for concurrent use, and the one that has listed may be closed by now.
-	r, history := readerOf(t.bucket, t.lifeID), &keyspaceHistory{}
-	r.floor, r.packs, r.unreadable = listed.reader.floor, listed.reader.packs, listed.reader.unreadable
+	r, history := readerOf(t.bucket, t.timelineID), &keyspaceHistory{}
+	r.sortedUpTo, r.packs, r.unreadable = listed.reader.sortedUpTo, listed.reader.packs, listed.reader.unreadable
 	err := r.eachWithPacks(ctx, at.Name, wholeHistory, listed.packs, func(found *keyspaceHistory) error {
 		if found.id().Group == at.Group {
 			history.pieces = append(history.pieces, found.pieces...)

@@ -18,14 +18,15 @@ import (
 )
 
 // New settings can expire a year of history, or end the encryption. So `backup configure` compares
-// them with the last settings for its place, and takes from those what the operator has omitted.
+// them with the last settings for its location, and takes from those what the operator has omitted.
 //
-// A place is known by what it has: it lists the series that have gone there. That holds under any
-// name and in a copy, and it is how chooseFolder finds the history that the retention will then
+// A location is known by what it has: it lists the series that have gone there. That holds under
+// any name and in a copy, and it is how chooseFolder finds the history that the retention will then
 // act on. The settings of such a series are in the catalog. If that has forgotten them, the last
-// catalog that was saved at the place has them. Only a place that shows nothing goes by its name.
+// catalog that was saved at the location has them. Only a location that shows nothing goes by its
+// name.
 
-func (s *Shipper) handleShowLastSettings(ctx context.Context, q ops.BackupPlace) (ops.LastSettings, error) {
+func (s *Shipper) handleShowLastSettings(ctx context.Context, q ops.BackupLocation) (ops.LastSettings, error) {
 	// Reading the settings brings the local catalog up to date.
 	if _, err := s.host.Admin().Settings(ctx); err != nil {
 		return ops.LastSettings{}, err
@@ -47,29 +48,29 @@ func (s *Shipper) fillInOmitted(ctx context.Context, b, was catalog.Backup) (cat
 	if b.KeepSeconds != 0 && b.EverySeconds != 0 {
 		return b, nil
 	}
-	last, err := s.handleShowLastSettings(ctx, ops.PlaceOf(b))
+	last, err := s.handleShowLastSettings(ctx, ops.LocationOf(b))
 	if err != nil {
 		return b, err
 	}
 	return last.FillIn(b, was)
 }
 
-// lastSettingsFor returns the last settings for the place that q names.
-func (s *Shipper) lastSettingsFor(ctx context.Context, view *catalog.View, q ops.BackupPlace) (ops.LastSettings, error) {
+// lastSettingsFor returns the last settings for the location that q names.
+func (s *Shipper) lastSettingsFor(ctx context.Context, view *catalog.View, q ops.BackupLocation) (ops.LastSettings, error) {
 	byName, isRemembered := lastRemembered(view, func(b catalog.Backup) bool { return isAt(b, q.URL, q.Endpoint) })
 	if isAt(view.Backup(), q.URL, q.Endpoint) {
 		byName.IsPresent, byName.GoesOn = true, true
 		return byName, nil
 	}
 
-	// The function may outlast readPlace, so it hands its result over through a channel.
+	// The function may outlast readLocation, so it hands its result over through a channel.
 	found := make(chan ops.LastSettings, 1)
-	look := func(ctx context.Context, t *target, lives map[wire.ClusterID]foundLife) error {
-		found <- cmp.Or(s.lastSettingsAt(ctx, t, lives), byName)
+	look := func(ctx context.Context, t *target, timelines map[wire.ClusterID]foundTimeline) error {
+		found <- cmp.Or(s.lastSettingsAt(ctx, t, timelines), byName)
 		return nil
 	}
-	place := catalog.Backup{To: q.URL, Endpoint: q.Endpoint, Region: q.Region, Credentials: q.Credentials}
-	err := s.readPlace(ctx, place, reachTimeout, look)
+	location := catalog.Backup{To: q.URL, Endpoint: q.Endpoint, Region: q.Region, Credentials: q.Credentials}
+	err := s.readLocation(ctx, location, reachTimeout, look)
 	switch {
 	case err == nil:
 		return <-found, nil
@@ -84,25 +85,25 @@ func (s *Shipper) lastSettingsFor(ctx context.Context, view *catalog.View, q ops
 	return ops.LastSettings{}, &wire.Error{Code: wire.CodeConflict, Detail: err.Error()}
 }
 
-// lastSettingsAt returns the last settings for the place t, which has those lives. They are zero
-// if none of those concerns this cluster.
-func (s *Shipper) lastSettingsAt(ctx context.Context, t *target, lives map[wire.ClusterID]foundLife) ops.LastSettings {
-	life, goesOn := s.findOwnLife(ctx, lives)
+// lastSettingsAt returns the last settings for the location t, which has those timelines. They are
+// zero if none of those concerns this cluster.
+func (s *Shipper) lastSettingsAt(ctx context.Context, t *target, timelines map[wire.ClusterID]foundTimeline) ops.LastSettings {
+	timeline, goesOn := s.findOwnTimeline(ctx, timelines)
 	if !goesOn {
-		life = s.lastNamesake(ctx, t, lives)
+		timeline = s.lastNamesake(ctx, t, timelines)
 	}
-	if life.began == 0 {
+	if timeline.began == 0 {
 		return ops.LastSettings{}
 	}
 
 	view := s.host.View()
-	wentThere := func(b catalog.Backup) bool { return slices.Contains(life.series, b.Series) }
+	wentThere := func(b catalog.Backup) bool { return slices.Contains(timeline.series, b.Series) }
 	last, _ := lastRemembered(view, wentThere)
-	saved := savedSettings(ctx, t.bucket, life.id)
+	saved := savedSettings(ctx, t.bucket, timeline.id)
 	if last.KeepSeconds == 0 {
 		last = saved
 	}
-	// The place may be a copy, which was made before the retention of its series was shortened.
+	// The location may be a copy, which was made before the retention of its series was shortened.
 	last.KeepSeconds = max(last.KeepSeconds, saved.KeepSeconds)
 	last.IsPresent = wentThere(view.Backup()) && !isCopy(t.settings, view.Backup())
 	last.GoesOn = goesOn
@@ -130,24 +131,24 @@ func lastRemembered(view *catalog.View, matches func(catalog.Backup) bool) (_ op
 	return ops.LastSettings{}, false
 }
 
-// lastNamesake returns the life with the latest series among those of this cluster's id or name, or
-// none. A cluster that is restored keeps only its name.
-func (s *Shipper) lastNamesake(ctx context.Context, t *target, lives map[wire.ClusterID]foundLife) (last foundLife) {
+// lastNamesake returns the timeline with the latest series among those of this cluster's id or
+// name, or none. A cluster that is restored keeps only its name.
+func (s *Shipper) lastNamesake(ctx context.Context, t *target, timelines map[wire.ClusterID]foundTimeline) (last foundTimeline) {
 	name := s.host.View().Identity.ClusterName
-	for _, life := range lives {
-		isLater := life.latest.Time > last.latest.Time
-		if isLater && (life.cluster == s.cluster() || life.name(ctx, t.bucket) == name) {
-			last = life
+	for _, timeline := range timelines {
+		isLater := timeline.latest.Time > last.latest.Time
+		if isLater && (timeline.cluster == s.cluster() || timeline.name(ctx, t.bucket) == name) {
+			last = timeline
 		}
 	}
 	return last
 }
 
-// savedSettings returns the settings in the last catalog that was saved in a life. The nodes have
-// no private key, so an encrypted catalog shows only that it is encrypted. One that is missing or
-// damaged leaves all unknown, and must not stop the command that would repair it.
-func savedSettings(ctx context.Context, b bucket.Bucket, life wire.ClusterID) ops.LastSettings {
-	r := readerOf(b, life)
+// savedSettings returns the settings in the last catalog that was saved in a timeline. The nodes
+// have no private key, so an encrypted catalog shows only that it is encrypted. One that is missing
+// or damaged leaves all unknown, and must not stop the command that would repair it.
+func savedSettings(ctx context.Context, b bucket.Bucket, timeline wire.ClusterID) ops.LastSettings {
+	r := readerOf(b, timeline)
 	newest, found, err := r.newestSnapshot(ctx, wire.MetadataGroup)
 	if err != nil || !found {
 		return ops.LastSettings{}
@@ -159,13 +160,13 @@ func savedSettings(ctx context.Context, b bucket.Bucket, life wire.ClusterID) op
 	return ops.LastSettingsOf(saved.Backup())
 }
 
-// isCopy tells a copy from another name, for two places that have the same series. It writes
+// isCopy tells a copy from another name, for two locations that have the same series. It writes
 // nothing, so it takes a bucket with the same name and prefix at another endpoint for the same one.
 func isCopy(a, b catalog.Backup) bool {
 	if bucket.IsS3(a.To) || bucket.IsS3(b.To) {
 		return !isAt(a, b.To, a.Endpoint)
 	}
-	first, errFirst := os.Stat(bucketLocationOf(a).Place())
-	second, errSecond := os.Stat(bucketLocationOf(b).Place())
+	first, errFirst := os.Stat(bucketLocationOf(a).Canonical())
+	second, errSecond := os.Stat(bucketLocationOf(b).Canonical())
 	return errFirst != nil || errSecond != nil || !os.SameFile(first, second)
 }

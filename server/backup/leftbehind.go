@@ -17,26 +17,26 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// A life is one history of a cluster, with a folder of its own in the bucket. When group 0 is
-// recovered from a lost quorum, its latest changes may be lost. The backup then begins a new life,
-// and leaves the old one behind (DESIGN.md#timelines-after-a-recovery).
+// A timeline is one history of a cluster, with a folder of its own in the bucket. When group 0 is
+// recovered from a lost quorum, its latest changes may be lost. The backup then begins a new
+// timeline, and leaves the old one behind (DESIGN.md#timelines-after-a-recovery).
 //
-// The old life may have keyspaces and revocations that the recovered catalog lacks. They are dealt
-// with as follows:
-//  1. A review lists those keyspaces, and the lives whose saved catalog is later than the
+// The old timeline may have keyspaces and revocations that the recovered catalog lacks. They are
+// dealt with as follows:
+//  1. A review lists those keyspaces, and the timelines whose saved catalog is later than the
 //     recovered one.
 //  2. The coordinator, the node that maintains the backup's folder, makes `flotilla status` warn
 //     about them.
 //  3. `flotilla cluster recover` brings back or reports what the review lists.
-//  4. That command then "settles" each such life, by having a marker object written to its folder.
-//     That ends this part of the warning. For the keyspaces that it has not brought back, the
-//     warning goes on (see lacking.go).
+//  4. That command then "settles" each such timeline, by having a marker object written to its
+//     folder. That ends this part of the warning. For the keyspaces that it has not brought back,
+//     the warning goes on (see missingwrites.go).
 //
-// No later recovery takes anything from the catalog of a settled life. So a keyspace that is
+// No later recovery takes anything from the catalog of a settled timeline. So a keyspace that is
 // deleted afterwards stays deleted.
 
-// leftBehindInterval is how often the coordinator checks whether the lives that it warns about have
-// been settled.
+// leftBehindInterval is how often the coordinator checks whether the timelines that it warns about
+// have been settled.
 const leftBehindInterval = 3 * shipInterval
 
 // Review reports what the backup has that the cluster lacks. With an empty name, it reports all
@@ -45,7 +45,7 @@ const leftBehindInterval = 3 * shipInterval
 // cannot be read.
 //
 // It reads the backup at the location named, or the cluster's own if that is zero.
-func (s *Shipper) Review(ctx context.Context, named ops.BackupPlace, name string) (review ops.BackupReview, _ error) {
+func (s *Shipper) Review(ctx context.Context, named ops.BackupLocation, name string) (review ops.BackupReview, _ error) {
 	view, reached, hadLeader := s.host.View(), s.host.Reached(), s.catalogHasLeader()
 	// If the keyspace has lost its quorum, compare the backup with its surviving replicas.
 	var groups []survivors
@@ -69,7 +69,7 @@ func (s *Shipper) Review(ctx context.Context, named ops.BackupPlace, name string
 		if s.catalogHasLeader() && hadLeader {
 			// Remember which lives the review has reported, so that Settle need not list the backup
 			// again.
-			s.comparisons.setReviewed(view, review.Lives())
+			s.comparisons.setReviewed(view, review.Timelines())
 		}
 		return review, nil
 	}
@@ -95,13 +95,13 @@ func (c *comparison) review() ops.BackupReview {
 // the cluster may still be writing to those.
 //
 // It reads the backup at the location named, or the cluster's own if that is zero.
-func (s *Shipper) Settle(ctx context.Context, named ops.BackupPlace, lives []string) error {
+func (s *Shipper) Settle(ctx context.Context, named ops.BackupLocation, timelines []string) error {
 	view := s.host.View()
 	var err error
-	if !s.comparisons.wereReviewed(view, lives) {
+	if !s.comparisons.wereReviewed(view, timelines) {
 		var review ops.BackupReview
 		review, err = s.Review(ctx, named, "")
-		lives = slices.DeleteFunc(review.Lives(), func(life string) bool { return !slices.Contains(lives, life) })
+		timelines = slices.DeleteFunc(review.Timelines(), func(timeline string) bool { return !slices.Contains(timelines, timeline) })
 	}
 	if err != nil || !s.catalogHasLeader() {
 		return &wire.Error{
@@ -121,13 +121,13 @@ func (s *Shipper) Settle(ctx context.Context, named ops.BackupPlace, lives []str
 	}
 	defer t.close()
 
-	// The lives of another running cluster are not this one's to settle.
-	if len(lives) > 0 && errors.Is(s.awaitFolder(ctx, t), errOtherCluster) {
+	// The timelines of another running cluster are not this one's to settle.
+	if len(timelines) > 0 && errors.Is(s.awaitFolder(ctx, t), errOtherCluster) {
 		return nil
 	}
 	checked := t.withCheck(s.checkHeartbeat).bucket
-	for _, life := range lives {
-		id, _ := records.ParseID(life)
+	for _, timeline := range timelines {
+		id, _ := records.ParseID(timeline)
 		err := checked.Put(ctx, records.SettledKey(id), strings.NewReader(formatTime(time.Now().UnixMilli())))
 		// A copy of the backup may be read-only, and the cluster does not warn about it.
 		if err != nil && !elsewhere {
@@ -143,7 +143,7 @@ func (s *Shipper) Settle(ctx context.Context, named ops.BackupPlace, lives []str
 	return nil
 }
 
-// leftBehind is what the coordinator knows about the lives that are not settled. review is the
+// leftBehind is what the coordinator knows about the timelines that are not settled. review is the
 // latest review, or nil.
 type leftBehind struct {
 	review atomic.Pointer[ops.BackupReview]
@@ -164,14 +164,14 @@ func (b *leftBehind) forget() {
 func (s *Shipper) watchLeftBehind(view *catalog.View) {
 	b := &s.leftBehind
 	previous := b.review.Load()
-	// Nothing is left behind if group 0 was never recovered, or if the backup is in its first life
-	// (Life is empty). Without a leader of group 0, the review has to wait.
-	if view.Recovery().Index == 0 || view.Backup().Life == "" || !s.catalogHasLeader() {
+	// Nothing is left behind if group 0 was never recovered, or if the backup is in its first
+	// timeline (Life is empty). Without a leader of group 0, the review has to wait.
+	if view.Recovery().Index == 0 || view.Backup().Timeline == "" || !s.catalogHasLeader() {
 		return
 	}
 
 	current := b.reviewedFor == reconciliationOf(view)
-	if current && len(previous.Lives()) == 0 {
+	if current && len(previous.Timelines()) == 0 {
 		return // The review has found nothing, so nothing can be settled.
 	}
 	// Look at the bucket once per interval, or sooner if an audit was asked for.
@@ -182,14 +182,14 @@ func (s *Shipper) watchLeftBehind(view *catalog.View) {
 	b.checked = time.Now()
 	s.runWork(workLeftBehind, view.Backup(), func(ctx context.Context, t *target) error {
 		if current {
-			// The review holds until one of its lives has been settled.
-			settled, err := t.anySettled(ctx, previous.Lives())
+			// The review holds until one of its timelines has been settled.
+			settled, err := t.anySettled(ctx, previous.Timelines())
 			if err != nil || !settled {
 				return err
 			}
 		}
 
-		review, err := s.Review(ctx, ops.BackupPlace{}, "")
+		review, err := s.Review(ctx, ops.BackupLocation{}, "")
 		if err == nil {
 			b.review.Store(&review)
 			b.reviewedFor = reconciliationOf(view)
@@ -198,10 +198,10 @@ func (s *Shipper) watchLeftBehind(view *catalog.View) {
 	})
 }
 
-// anySettled reports whether one of the lives has the marker that Settle writes.
-func (t *target) anySettled(ctx context.Context, lives []string) (bool, error) {
-	for _, life := range lives {
-		id, _ := records.ParseID(life)
+// anySettled reports whether one of the timelines has the marker that Settle writes.
+func (t *target) anySettled(ctx context.Context, timelines []string) (bool, error) {
+	for _, timeline := range timelines {
+		id, _ := records.ParseID(timeline)
 		_, settled, err := uncheckedForks(ctx, t.bucket, id, nil)
 		if err != nil || settled {
 			return settled, err
@@ -222,7 +222,7 @@ func (b *leftBehind) describe(view *catalog.View) (text phrase.Phrase, next phra
 	var parts []phrase.Phrase
 	for _, k := range review.Keyspaces {
 		// Skip a keyspace that has been brought back or created again since the review.
-		if holder, _ := view.Keyspace(k.Name); recovery.GotNameAfter(view, k.Group, holder) {
+		if owner, _ := view.Keyspace(k.Name); recovery.GotNameAfter(view, k.Group, owner) {
 			names = append(names, k.Name)
 		}
 	}
@@ -237,7 +237,7 @@ func (b *leftBehind) describe(view *catalog.View) (text phrase.Phrase, next phra
 	}
 
 	text = phrase.Of("the backup's earlier timeline %s holds what a recovery has lost: %s",
-		strings.Join(review.Lives(), " or "), phrase.Join(parts, ", and "))
+		strings.Join(review.Timelines(), " or "), phrase.Join(parts, ", and "))
 	gone := ops.NodeList(view.Recovery().Gone)
 	next = phrase.Next("repeat_recovery", fmt.Sprintf(
 		"run `flotilla cluster recover --gone %s`, which brings that back unless you add --without-backup; "+

@@ -19,7 +19,7 @@ import (
 // The folders in testdata/level8 have backups of one simulated node that ran at upgrade level 8, at
 // which this version does not serve. So they cannot be made again. Each test tells its story.
 
-// level8Facts is what a story has noted. Groups are the holders of the name "a", in their order.
+// level8Facts is what a story has noted. Groups are the owners of the name "a", in their order.
 type level8Facts struct {
 	Groups  []flotilla.GroupID
 	At      time.Time
@@ -56,7 +56,7 @@ func TestPolicyWithoutATenureIsExactOrRefused(t *testing.T) {
 
 // The first keyspace trusted the first CA at At, and was restored in place. Its successor exchanged
 // that CA for the second, and was deleted. The next tenant trusts the third. Without a tenure, a
-// keyspace comes back only with the trust that the last holder of its name has too.
+// keyspace comes back only with the trust that the last owner of its name has too.
 func TestTrustWithoutATenurePassesToNoOtherTenant(t *testing.T) {
 	c, facts := level8Backup(t, "tenants")
 	c.expectTrust(facts.Groups[0])
@@ -64,16 +64,16 @@ func TestTrustWithoutATenurePassesToNoOtherTenant(t *testing.T) {
 	c.expectTrust(facts.Groups[2], catalog.Authority(facts.CAs[2]))
 
 	planned := c.plannedAt(facts.At).catalog
-	holder, exists := planned.Keyspace("a")
-	if g, _ := planned.FindGroup(holder); !exists || len(g.Access.Authorities) > 0 {
-		t.Errorf("a restore of the cluster gives the name to group %d, with %d CAs", holder, len(g.Access.Authorities))
+	owner, exists := planned.Keyspace("a")
+	if g, _ := planned.FindGroup(owner); !exists || len(g.Access.Authorities) > 0 {
+		t.Errorf("a restore of the cluster gives the name to group %d, with %d CAs", owner, len(g.Access.Authorities))
 	}
 }
 
 // Three keyspaces were created and deleted during one outage. The test reverses their times.
-func TestDeletionsThatHaveWaitedOrderHoldersAgainstTheClocks(t *testing.T) {
+func TestDeletionsThatHaveWaitedOrderOwnersAgainstTheClocks(t *testing.T) {
 	c, facts := level8Backup(t, "waiting")
-	if got := c.holdersAgainstTheClocks(); !slices.Equal(got, facts.Groups) {
+	if got := c.ownersAgainstTheClocks(); !slices.Equal(got, facts.Groups) {
 		t.Errorf("the holders are %v, want %v", got, facts.Groups)
 	}
 }

@@ -72,7 +72,7 @@ func (t *target) harmfulRules(ctx context.Context) []storage.Rule {
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	rules, _ := b.HarmfulRules(ctx, t.lifeID.String()+"/")
+	rules, _ := b.HarmfulRules(ctx, t.timelineID.String()+"/")
 	return rules
 }
 

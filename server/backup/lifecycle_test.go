@@ -160,7 +160,7 @@ func TestAnArchivedPackOutlastsTheRetention(t *testing.T) {
 
 		target := c.openTarget()
 		packs := func() (keys []string) {
-			for o, err := range target.bucket.List(t.Context(), target.lifeID.String()+"/packs/") {
+			for o, err := range target.bucket.List(t.Context(), target.timelineID.String()+"/packs/") {
 				check(t, err)
 				keys = append(keys, o.Key)
 			}

@@ -15,21 +15,21 @@ func (r *Reader) List(ctx context.Context, name string) (spans []Span, _ error) 
 		return nil, err
 	}
 	a.names = []string{name}
-	var holders []holder
+	var owners []nameOwner
 	spansOf := map[records.HistoryID][]Span{}
 	err = a.eachKeyspace(ctx, name, wholeHistory, func(history *keyspaceHistory) error {
 		own := history.spans()
 		if a.lostEnd(history) != nil {
 			own[len(own)-1].Lost = true
 		}
-		holders = append(holders, holderOf(a.newest.View, history))
+		owners = append(owners, nameOwnerOf(a.newest.View, history))
 		spansOf[history.id()] = own
 		return nil
 	})
 	if err == nil {
-		err = a.sortHolders(ctx, holders)
+		err = a.sortOwners(ctx, owners)
 	}
-	for _, h := range holders {
+	for _, h := range owners {
 		spans = append(spans, spansOf[h.HistoryID]...)
 	}
 	return spans, err

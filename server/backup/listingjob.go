@@ -90,7 +90,7 @@ func (jobs *listingJobs[T]) await(
 		return none, s.tooSlow(b)
 	}
 	jobs.park(question, job)
-	return none, &ops.StillListing{Node: s.host.NodeID(), Place: b.To, Objects: job.listed.Load()}
+	return none, &ops.StillListing{Node: s.host.NodeID(), Location: b.To, Objects: job.listed.Load()}
 }
 
 func beginListingJob[T any](s *Shipper, work func(context.Context) (T, error)) *listingJob[T] {

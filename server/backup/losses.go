@@ -36,7 +36,7 @@ func (x *verification) losses(ctx context.Context, a *account) (map[string][]Ver
 			continue
 		}
 		c, _ := history.newestChain()
-		if a.vanished[id] && standingOf(a.newest.View, id) != presentHolder {
+		if a.vanished[id] && ownershipOf(a.newest.View, id) != presentOwner {
 			add(id, 0, fmt.Errorf("%w: the objects of keyspace %s were uploaded, but are missing",
 				ErrNoMoment, id.Name))
 		} else if err := a.lostEnd(history); err != nil {
@@ -45,7 +45,7 @@ func (x *verification) losses(ctx context.Context, a *account) (map[string][]Ver
 			add(id, c.end.Revision, err)
 		} else if inventoryEnds != nil && a.isHidden(history, inventoryEnds[id]) {
 			add(id, c.end.Revision, hiddenError(subjectOf(history.pieces[0].Extent)))
-		} else if standingOf(a.newest.View, id) == laterHolder && len(history.ofKind(records.KindEnded)) == 0 {
+		} else if ownershipOf(a.newest.View, id) == laterOwner && len(history.ofKind(records.KindEnded)) == 0 {
 			add(id, c.end.Revision, fmt.Errorf("%w: no saved catalog has keyspace %s as group %d, "+
 				"so a restore lacks its trust and settings", ErrNoMoment, id.Name, id.Group))
 		}
@@ -53,7 +53,7 @@ func (x *verification) losses(ctx context.Context, a *account) (map[string][]Ver
 
 	for _, id := range a.baselessKeyspaces() {
 		// As in historiesToVerify, a kept keyspace is part of the latest state only if it runs.
-		isKept := standingOf(a.newest.View, id) == formerHolder
+		isKept := ownershipOf(a.newest.View, id) == formerOwner
 		if x.latest && x.name == "" && isKept && !x.isRunning(a, id) {
 			continue
 		}
@@ -174,7 +174,7 @@ func (a *account) inventoryEnds(ctx context.Context) (map[records.HistoryID]list
 func (a *account) isHidden(history *keyspaceHistory, end listedEnd) bool {
 	id := history.id()
 	if end.isZero() {
-		return history.hasData() && standingOf(a.newest.View, id) != presentHolder
+		return history.hasData() && ownershipOf(a.newest.View, id) != presentOwner
 	}
 	return end.To < history.end().To && end.To >= a.marks[id.Group].To
 }

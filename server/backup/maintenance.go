@@ -294,24 +294,24 @@ func (s *Shipper) sortPacks(ctx context.Context, t *target) error {
 		s.log.Warn("the inventory of the backup cannot be merged", "error", err)
 	}
 	// Nor does it harm if the floor stays where it is. Readers then pass more deleted packs.
-	s.rewrite(ctx, t, workFloor, func(ctx context.Context, t *target) error {
-		return t.raiseFloor(ctx, s.host.View())
+	s.rewrite(ctx, t, workSortedUpTo, func(ctx context.Context, t *target) error {
+		return t.raiseSortedUpTo(ctx, s.host.View())
 	})
 	return nil
 }
 
 // listPacksToSort returns all packs, unless one is from a node that had been given up.
 func (s *Shipper) listPacksToSort(ctx context.Context, t *target) ([]bucket.Object, error) {
-	packs, err := listPacks(ctx, retryingBucket{t.bucket}, t.lifeID)
+	packs, err := listPacks(ctx, retryingBucket{t.bucket}, t.timelineID)
 	if err != nil {
 		return nil, err
 	}
 	return packs, s.checkPacksOfGone(ctx, t, packs)
 }
 
-// listPacks returns all packs of a life.
-func listPacks(ctx context.Context, b bucket.Bucket, life wire.ClusterID) ([]bucket.Object, error) {
-	return listPacksFrom(ctx, b, life, 0)
+// listPacks returns all packs of a timeline.
+func listPacks(ctx context.Context, b bucket.Bucket, timeline wire.ClusterID) ([]bucket.Object, error) {
+	return listPacksFrom(ctx, b, timeline, 0)
 }
 
 // listPacksFrom returns the packs whose keys have the time from, in Unix milliseconds, or a later
@@ -319,14 +319,14 @@ func listPacks(ctx context.Context, b bucket.Bucket, life wire.ClusterID) ([]buc
 func listPacksFrom(
 	ctx context.Context,
 	b bucket.Bucket,
-	life wire.ClusterID,
+	timeline wire.ClusterID,
 	from int64,
 ) (packs []bucket.Object, _ error) {
 	after := ""
 	if from > 0 {
-		after = records.PacksFrom(life, from)
+		after = records.PacksFrom(timeline, from)
 	}
-	for o, err := range b.List(storage.PastDeleted(ctx, after), records.PacksFolder(life)) {
+	for o, err := range b.List(storage.PastDeleted(ctx, after), records.PacksFolder(timeline)) {
 		if err != nil {
 			return nil, fmt.Errorf("list the packs: %w", err)
 		}
@@ -388,7 +388,7 @@ func (b *batch) sort(
 	if len(b.stored) > 0 {
 		added := newInventory()
 		added.add(b.stored...)
-		if err := added.store(ctx, t.bucket, t.lifeID); err != nil {
+		if err := added.store(ctx, t.bucket, t.timelineID); err != nil {
 			return nil, err
 		}
 	}
@@ -503,7 +503,7 @@ func (b *batch) downloadPack(
 	if err := copyObject(ctx, io.NewOffsetWriter(b.spool, b.size), retryingBucket{t.bucket}, o); err != nil {
 		return nil, nil, err
 	}
-	sections, err = records.ReadIndex(t.lifeID, o.Size, func(offset, length int64) ([]byte, error) {
+	sections, err = records.ReadIndex(t.timelineID, o.Size, func(offset, length int64) ([]byte, error) {
 		content := make([]byte, length)
 		_, err := b.spool.ReadAt(content, b.size+offset)
 		return content, err
@@ -617,7 +617,7 @@ func (b *batch) put(ctx context.Context, t *target, run []records.LocatedSection
 		return fmt.Errorf("a pack has a section of kind %d for %.64q", e.Kind, e.Name)
 	}
 
-	key := extentOf(run).Key(t.lifeID)
+	key := extentOf(run).Key(t.timelineID)
 	var written byteio.CountingWriter
 	verifying := verifyingBucket{retryingBucket{t.bucket}}
 	err := putObject(ctx, verifying, key, t.writer(), func(w *records.ObjectWriter) error {

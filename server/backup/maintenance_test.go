@@ -55,8 +55,8 @@ func TestMixedHistoriesAreStillRefusedAfterASorting(t *testing.T) {
 		changes := histories[0].ofKind(records.KindChanges)
 		e := changes[len(changes)-1].Extent
 		content := encodeChanges(&e, []flotilla.Command{{Index: e.To, Term: 1, Data: put("k", "of the clone", 0)}}, nil)
-		to := &target{bucket: r.bucket, lifeID: r.lifeID}
-		key := records.PackKey(to.lifeID, 1, time.Now())
+		to := &target{bucket: r.bucket, timelineID: r.timelineID}
+		key := records.PackKey(to.timelineID, 1, time.Now())
 		check(t, putObject(t.Context(), to.bucket, key, to.writer(), func(w *records.ObjectWriter) error {
 			return w.AddSmall(e, records.Ties{}, content)
 		}))

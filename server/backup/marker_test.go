@@ -30,14 +30,14 @@ func TestLostMarkerStartsAnAudit(t *testing.T) {
 
 // A cluster that is bootstrapped again with another CA has another id. Its marker's name shows that
 // it is the successor.
-func TestLatestLifeIsFoundAcrossClusterIDs(t *testing.T) {
+func TestLatestTimelineIsFoundAcrossClusterIDs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		source := Source{Location: newCluster(t, 1).source.Location, Life: LatestLife}
+		source := Source{Location: newCluster(t, 1).source.Location, Timeline: LatestTimeline}
 		for _, value := range []string{"old", "new"} {
 			func() {
 				c := newCluster(t, 1)
 				defer c.killAll()
-				c.source.Location, c.source.Life = source.Location, source.Life
+				c.source.Location, c.source.Timeline = source.Location, source.Timeline
 				c.startAll()
 				last := c.apply(c.create("a"), put("k", value, 0))
 				c.configure(catalog.Backup{})
@@ -65,7 +65,7 @@ func TestStoppedBackupForgetsItsErrors(t *testing.T) {
 
 // Only the catalog shows that the disks were reverted, because the lost history had nothing but
 // settings.
-func TestRevertedCatalogBeginsANewLife(t *testing.T) {
+func TestRevertedCatalogBeginsANewTimeline(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		c.configure(catalog.Backup{})
 		c.killAll()
@@ -80,6 +80,6 @@ func TestRevertedCatalogBeginsANewLife(t *testing.T) {
 		c.replaceDisks(image)
 		c.startAll()
 		c.wait(6 * shipInterval)
-		c.lives(2)
+		c.timelines(2)
 	})
 }

@@ -14,34 +14,35 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// A cluster whose disks are reverted to before a move of the backup knows only the old place, which
-// agrees with those disks. So a life that the backup leaves gets a note that names the next place.
-// A cluster that finds a note which its own catalog does not explain has lost that move.
+// A cluster whose disks are reverted to before a move of the backup knows only the old location,
+// which agrees with those disks. So a timeline that the backup leaves gets a note that names the
+// next location. A cluster that finds a note which its own catalog does not explain has lost that
+// move.
 //
-// The nodes only report the place. They do not go there, because a bucket must not be able to
+// The nodes only report the location. They do not go there, because a bucket must not be able to
 // direct them, with their credentials, to any server.
 
-// placesOf returns the former places of the backup, followed by the present one.
-func placesOf(view *catalog.View) (places []catalog.Backup) {
+// locationsOf returns the former places of the backup, followed by the present one.
+func locationsOf(view *catalog.View) (locations []catalog.Backup) {
 	for _, f := range view.FormerBackups() {
-		places = append(places, catalog.Backup{
+		locations = append(locations, catalog.Backup{
 			To:          f.To,
 			Endpoint:    f.Endpoint,
 			Region:      f.Region,
 			Credentials: f.Credentials,
-			Life:        f.Life,
+			Timeline:    f.Timeline,
 			Series:      f.Series,
 		})
 	}
-	return append(places, view.Backup())
+	return append(locations, view.Backup())
 }
 
-// isAt reports whether the settings b name that place, however they spell it.
+// isAt reports whether the settings b name that location, however they spell it.
 func isAt(b catalog.Backup, to, endpoint string) bool {
-	return bucketLocationOf(b).Place() == bucket.Location{URL: to, Endpoint: endpoint}.Place()
+	return bucketLocationOf(b).Canonical() == bucket.Location{URL: to, Endpoint: endpoint}.Canonical()
 }
 
-// leaveNote tells the former place t that the backup has gone on with the settings next.
+// leaveNote tells the former location t that the backup has gone on with the settings next.
 func (s *Shipper) leaveNote(ctx context.Context, t *target, next catalog.Backup) error {
 	if err := t.checkNotShutOut(ctx, s.host.View(), s.host.NodeID()); err != nil {
 		return err
@@ -50,38 +51,38 @@ func (s *Shipper) leaveNote(ctx context.Context, t *target, next catalog.Backup)
 	if err := s.awaitFolder(ctx, t); err != nil {
 		return err
 	}
-	life, _ := records.ParseID(next.Life)
+	timeline, _ := records.ParseID(next.Timeline)
 	note := records.MovedNote{
 		Left:     t.settings.Series,
 		To:       next.To,
 		Endpoint: next.Endpoint,
-		Life:     cmp.Or(life, s.cluster()),
+		Timeline: cmp.Or(timeline, s.cluster()),
 	}
-	return t.bucket.Put(ctx, records.MovedKey(t.lifeID, note.Left, next.Series), bytes.NewReader(note.Encode()))
+	return t.bucket.Put(ctx, records.MovedKey(t.timelineID, note.Left, next.Series), bytes.NewReader(note.Encode()))
 }
 
-// Moved returns a warning if the backup has gone on at another place after the life that r reads,
-// and otherwise "".
+// Moved returns a warning if the backup has gone on at another location after the timeline that r
+// reads, and otherwise "".
 func (r *Reader) Moved(ctx context.Context) (warning string, _ error) {
-	notes, err := readMovedNotes(ctx, r.bucket, r.life)
+	notes, err := readMovedNotes(ctx, r.bucket, r.timeline)
 	for _, key := range slices.Sorted(maps.Keys(notes)) {
-		if note := notes[key]; note.Left == r.life.latest.Series {
+		if note := notes[key]; note.Left == r.timeline.latest.Series {
 			warning = fmt.Sprintf("the backup was moved away from here, so later writes may be at its next location: look with `%s`",
-				ops.Lacking{Moved: true, Life: note.Life.String(), Place: note.To, Endpoint: note.Endpoint}.Command())
+				ops.MissingWrites{Moved: true, Timeline: note.Timeline.String(), Location: note.To, Endpoint: note.Endpoint}.Command())
 		}
 	}
 	return warning, err
 }
 
-// readMovedNotes returns the notes of a life by their keys.
-func readMovedNotes(ctx context.Context, b bucket.Bucket, life foundLife) (map[string]records.MovedNote, error) {
-	objects, err := listEarlierFolder(ctx, b, life.id)
+// readMovedNotes returns the notes of a timeline by their keys.
+func readMovedNotes(ctx context.Context, b bucket.Bucket, timeline foundTimeline) (map[string]records.MovedNote, error) {
+	objects, err := listEarlierFolder(ctx, b, timeline.id)
 	if err != nil {
 		return nil, err
 	}
 	notes := map[string]records.MovedNote{}
 	for _, o := range objects {
-		if o.Key == records.LackingKey(life.id) {
+		if o.Key == records.MissingWritesKey(timeline.id) {
 			continue
 		}
 		object, err := fetchEarlier(ctx, b, o)
@@ -97,33 +98,34 @@ func readMovedNotes(ctx context.Context, b bucket.Bucket, life foundLife) (map[s
 
 // showsLostMove reports whether the note tells of a move that the catalog lacks.
 func showsLostMove(note records.MovedNote, view *catalog.View) bool {
-	places := placesOf(view)
-	left := slices.IndexFunc(places, func(b catalog.Backup) bool { return b.Series == note.Left })
-	// The lives of a place are compared once the backup is there, whichever way has led to it.
+	locations := locationsOf(view)
+	left := slices.IndexFunc(locations, func(b catalog.Backup) bool { return b.Series == note.Left })
+	// The timelines of a location are compared once the backup is there, whichever way has led to
+	// it.
 	wentThere := func(b catalog.Backup) bool { return isAt(b, note.To, note.Endpoint) }
-	return !wentThere(view.Backup()) && (left < 0 || !slices.ContainsFunc(places[left+1:], wentThere))
+	return !wentThere(view.Backup()) && (left < 0 || !slices.ContainsFunc(locations[left+1:], wentThere))
 }
 
-// addLostMoves adds an entry to record for each note in life that shows a lost move.
+// addLostMoves adds an entry to record for each note in timeline that shows a lost move.
 //
-// Gap: the backup moves and returns, and the disks are then reverted to before the move. The place
-// in between has a note that names the first place, so the warning goes on to name that one. It
-// ends when an operator settles it.
-func (s *Shipper) addLostMoves(ctx context.Context, b bucket.Bucket, life foundLife, record *lackingRecord) error {
-	notes, err := readMovedNotes(ctx, b, life)
+// Gap: the backup moves and returns, and the disks are then reverted to before the move. The
+// location in between has a note that names the first place, so the warning goes on to name that
+// one. It ends when an operator settles it.
+func (s *Shipper) addLostMoves(ctx context.Context, b bucket.Bucket, timeline foundTimeline, record *missingWritesRecord) error {
+	notes, err := readMovedNotes(ctx, b, timeline)
 	for _, key := range slices.Sorted(maps.Keys(notes)) {
 		note := notes[key]
-		// A move and a return are no loss to a cluster that was restored from this life. But one
-		// that is reverted may lack a keyspace that was set aside in between, and so has not
+		// A move and a return are no loss to a cluster that was restored from this timeline. But
+		// one that is reverted may lack a keyspace that was set aside in between, and so has not
 		// returned.
-		mayMatter := life.cluster == s.cluster() || note.Left == life.latest.Series
+		mayMatter := timeline.cluster == s.cluster() || note.Left == timeline.latest.Series
 		if mayMatter && showsLostMove(note, s.host.View()) {
-			record.add(records.LackingEntry{
-				Life:      note.Life,
-				Place:     note.To,
+			record.add(records.MissingWritesEntry{
+				Timeline:  note.Timeline,
+				Location:  note.To,
 				Endpoint:  note.Endpoint,
 				Note:      key,
-				Lacks:     true,
+				Confirmed: true,
 				Uncertain: true,
 			})
 		}

@@ -16,7 +16,7 @@ import (
 func passesTenantIDsOn(v *catalog.View) bool { return v.Level() >= level.Version05 }
 
 // recordsTenures reports whether a keyspace that lost its name got a catalog.Tenure, and was
-// shipped to every new place. Otherwise the files whose names end in _level8.go stand in.
+// shipped to every new location. Otherwise the files whose names end in _level8.go stand in.
 func recordsTenures(v *catalog.View) bool { return v.Level() >= level.Version09 }
 
 // fitAccessToLevel makes the catalog v valid again after it has received the access rules of

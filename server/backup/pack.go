@@ -203,11 +203,12 @@ func (s *Shipper) considerGroup(found *dueSearch, t *target, view *catalog.View,
 	// the leader has asked it to (hasTakenOver).
 	abandoned := overdue && r.Leader == wire.NoNode
 	ships := able && (leads || abandoned || s.tracker.hasTakenOver(id, time.Now().UnixMilli()))
-	// A life is one history of the cluster in the bucket. Life is set if the bucket has an earlier
-	// life of this cluster. A restore takes a keyspace's first base in the new life for its newest
-	// state, even if the earlier life has later writes. A lagging replica could hide those writes
-	// in that way. So only a leader that reaches a majority may ship the first base.
-	if ships && !known && t.settings.Life != "" {
+	// A timeline is one history of the cluster in the bucket. Life is set if the bucket has an
+	// earlier timeline of this cluster. A restore takes a keyspace's first base in the new timeline
+	// for its newest state, even if the earlier timeline has later writes. A lagging replica could
+	// hide those writes in that way. So only a leader that reaches a majority may ship the first
+	// base.
+	if ships && !known && t.settings.Timeline != "" {
 		ships = leads && hasMajority(r.Voters, s.host.Reached())
 	}
 	if ships {
@@ -225,10 +226,10 @@ func (s *Shipper) considerGroup(found *dueSearch, t *target, view *catalog.View,
 }
 
 // isFullyShipped reports whether the position at covers all commands up to index, and nothing else
-// is due. A new name or a new series (lacksBase) calls for a base, and an audit may call for a
+// is due. A new name or a new series (isMissingBase) calls for a base, and an audit may call for a
 // refill.
 func (s *Shipper) isFullyShipped(id flotilla.GroupID, g *catalog.Group, at position, index flotilla.Index) bool {
-	needsBase := renamed(g, at) || at.lacksBase()
+	needsBase := renamed(g, at) || at.isMissingBase()
 	return index <= at.Index && !needsBase && !s.audits.of(id).asksForWork()
 }
 
@@ -256,7 +257,7 @@ func (s *Shipper) addKeyspace(p *pack, t *target, due dueKeyspace) error {
 	}
 	// There is no new command. A base may still be due, in a new series. The position does not
 	// restart at that base.
-	if index <= at.Index && at.lacksBase() {
+	if index <= at.Index && at.isMissingBase() {
 		return s.addBase(p, t, due, at, keepPosition)
 	}
 	if index <= at.Index {

@@ -142,7 +142,7 @@ func (r *Reader) readPackIndex(ctx context.Context, o bucket.Object) ([]records.
 	// tail has the last bytes of the pack. records.ReadIndex asks for those first, and then perhaps
 	// for a long index that reaches into them.
 	var tail []byte
-	sections, err := records.ReadIndex(r.lifeID, o.Size, func(offset, length int64) ([]byte, error) {
+	sections, err := records.ReadIndex(r.timelineID, o.Size, func(offset, length int64) ([]byte, error) {
 		more, err := r.fetch(ctx, o.Key, offset, o.Size-int64(len(tail))-offset)
 		if err != nil {
 			return nil, err

@@ -40,7 +40,7 @@ func TestEachPackIsDownloadedOnce(t *testing.T) {
 			}
 			c.wait(shipInterval)
 		}
-		packs, err := listPacks(t.Context(), to.bucket, to.lifeID)
+		packs, err := listPacks(t.Context(), to.bucket, to.timelineID)
 		check(t, err)
 		if len(packs) != 3 {
 			t.Fatalf("the packs are %v", packs)
@@ -76,13 +76,13 @@ func TestEachPackIsDownloadedOnce(t *testing.T) {
 		expect("the node", records.TailBytes, func() {
 			_, err := c.nodes[1].listHistory(t.Context(), to)
 			check(t, err)
-			compared, err := c.nodes[1].Compare(t.Context(), ops.BackupPlace{}, lost)
+			compared, err := c.nodes[1].Compare(t.Context(), ops.BackupLocation{}, lost)
 			check(t, err)
 			copies = []ops.BackupCopy{compared.Copies[lost[0].Group], compared.Copies[lost[1].Group]}
 			_, err = to.findLostChanges(t.Context(), c.nodes[1].host.View(), []catalog.Fork{{Shared: wire.MaxNumber}})
 			check(t, err)
 			c.wait(2 * time.Minute)
-			_, err = c.nodes[1].Compare(t.Context(), ops.BackupPlace{}, lost)
+			_, err = c.nodes[1].Compare(t.Context(), ops.BackupLocation{}, lost)
 			check(t, err)
 		})
 		expect("a recovery", records.MaxPackBytes, func() {

@@ -24,36 +24,37 @@ import (
 // This file answers whether a keyspace name has had data in the past. That matters when a keyspace
 // is created: an empty keyspace under such a name looks to its clients as if all keys were deleted.
 //
-// The answer comes from the listings of the backup, in the present life (history of the cluster)
-// and in earlier ones, and needs no private key. Nothing extra is stored, so a name is forgotten
-// when the retention or a purge removes its objects.
+// The answer comes from the listings of the backup, in the present timeline (history of the
+// cluster) and in earlier ones, and needs no private key. Nothing extra is stored, so a name is
+// forgotten when the retention or a purge removes its objects.
 //
-// In each life, a keyspace's data can be in two places. New data is uploaded in packs. Sorting
-// later moves each section into the folder of its keyspace's name. A search therefore reads the
-// indexes of the packs, and lists that folder. Both yield extents, each of which gives the group,
-// the revision and the times of some stored data.
+// In each timeline, a keyspace's data can be in two locations. New data is uploaded in packs.
+// Sorting later moves each section into the folder of its keyspace's name. A search therefore reads
+// the indexes of the packs, and lists that folder. Both yield extents, each of which gives the
+// group, the revision and the times of some stored data.
 
 // EmptyRevision is the revision of a keyspace that was never written to.
 const EmptyRevision = 1
 
 // Written describes the last keyspace that has had a given name and was written to.
 type Written struct {
-	// Life is the id of the life in which the keyspace's data is stored.
-	Life  string
-	Group wire.GroupID
+	// Timeline is the id of the timeline in which the keyspace's data is stored.
+	Timeline string
+	Group    wire.GroupID
 	// Revision and Time are those of the keyspace's last state in the backup.
 	Revision int64
 	Time     time.Time
 
-	// ended is set if the backup has recorded the keyspace's deletion. hidden is set if the life
-	// has a later, empty keyspace of the same name, which a restore by name would find instead.
+	// ended is set if the backup has recorded the keyspace's deletion. hidden is set if the
+	// timeline has a later, empty keyspace of the same name, which a restore by name would find
+	// instead.
 	ended, hidden bool
-	// holder places the group among those of its name.
-	holder holder
+	// nameOwner places the group among those of its name.
+	owner nameOwner
 }
 
-// namesakes describes the keyspaces that have had the same name in one life, one after the other.
-// It maps the group of each to its last state.
+// namesakes describes the keyspaces that have had the same name in one timeline, one after the
+// other. It maps the group of each to its last state.
 type namesakes map[wire.GroupID]Written
 
 // add merges one extent into the entry of its group. Only extents with data give the entry its
@@ -62,8 +63,8 @@ type namesakes map[wire.GroupID]Written
 func (n namesakes) add(e records.Extent) {
 	w, known := n[e.Group]
 	w.Group = e.Group
-	if !known || e.First < w.holder.began {
-		w.holder = holder{Name: e.Name, Group: e.Group, began: e.First}
+	if !known || e.First < w.owner.began {
+		w.owner = nameOwner{Name: e.Name, Group: e.Group, began: e.First}
 	}
 	w.Revision = max(w.Revision, e.Revision)
 	w.ended = w.ended || e.Kind == records.KindEnded
@@ -73,9 +74,9 @@ func (n namesakes) add(e records.Extent) {
 	n[e.Group] = w
 }
 
-// lastWritten returns the last holder of the name that was written to.
+// lastWritten returns the last owner of the name that was written to.
 func (n namesakes) lastWritten() (Written, bool) {
-	all := slices.SortedFunc(maps.Values(n), func(a, b Written) int { return compareHolders(a.holder, b.holder) })
+	all := slices.SortedFunc(maps.Values(n), func(a, b Written) int { return compareOwners(a.owner, b.owner) })
 	for i, w := range slices.Backward(all) {
 		if w.Revision > EmptyRevision {
 			w.hidden = i < len(all)-1
@@ -85,9 +86,9 @@ func (n namesakes) lastWritten() (Written, bool) {
 	return Written{}, false
 }
 
-// packedNames caches what the indexes of one life's packs say about each name. There may be
-// thousands of packs, and those of an earlier life are never sorted. So each is read once, and not
-// again for every keyspace that is created.
+// packedNames caches what the indexes of one timeline's packs say about each name. There may be
+// thousands of packs, and those of an earlier timeline are never sorted. So each is read once, and
+// not again for every keyspace that is created.
 type packedNames struct {
 	// packs has the keys of the packs that have been read.
 	packs  map[string]bool
@@ -143,21 +144,21 @@ type pastSearch struct {
 	// waiter must be able to give up.
 	packedLock *semaphore.Weighted
 	packed     map[wire.ClusterID]*packedNames
-	// lives lists the lives that the last search has found, the present one first.
-	lives atomic.Pointer[[]wire.ClusterID]
-	jobs  listingJobs[ops.Pasts]
+	// timelines lists the timelines that the last search has found, the present one first.
+	timelines atomic.Pointer[[]wire.ClusterID]
+	jobs      listingJobs[ops.Pasts]
 }
 
 func newPastSearch() *pastSearch {
 	return &pastSearch{packedLock: semaphore.NewWeighted(1), packed: map[wire.ClusterID]*packedNames{}}
 }
 
-// inPacks returns, for each name, the keyspaces of that name in the packs of the life that r reads.
-// It also drops the caches of all lives that are not in lives.
+// inPacks returns, for each name, the keyspaces of that name in the packs of the timeline that r
+// reads. It also drops the caches of all timelines that are not in lives.
 func (s *pastSearch) inPacks(
 	ctx context.Context,
 	r *Reader,
-	lives []wire.ClusterID,
+	timelines []wire.ClusterID,
 	names []string,
 ) (map[string]namesakes, error) {
 	if err := s.packedLock.Acquire(ctx, 1); err != nil {
@@ -165,11 +166,11 @@ func (s *pastSearch) inPacks(
 	}
 	defer s.packedLock.Release(1)
 
-	maps.DeleteFunc(s.packed, func(life wire.ClusterID, _ *packedNames) bool {
-		return !slices.Contains(lives, life)
+	maps.DeleteFunc(s.packed, func(timeline wire.ClusterID, _ *packedNames) bool {
+		return !slices.Contains(timelines, timeline)
 	})
-	p := cmp.Or(s.packed[r.lifeID], &packedNames{})
-	s.packed[r.lifeID] = p
+	p := cmp.Or(s.packed[r.timelineID], &packedNames{})
+	s.packed[r.timelineID] = p
 	if err := p.update(ctx, r); err != nil {
 		return nil, err
 	}
@@ -182,21 +183,21 @@ func (s *pastSearch) inPacks(
 }
 
 // find returns, for each name, the last keyspace of that name that was written to. It searches
-// lives in order, beginning with the present life, and takes the first result for each name.
+// lives in order, beginning with the present timeline, and takes the first result for each name.
 //
-// The packs of the present life are sorted soon after their upload. So they can hold the only data
-// of a name only if its keyspace has existed recently. recent reports whether that is possible for
-// a name. find skips those packs if recent is false for all names.
+// The packs of the present timeline are sorted soon after their upload. So they can hold the only
+// data of a name only if its keyspace has existed recently. recent reports whether that is possible
+// for a name. find skips those packs if recent is false for all names.
 func (s *pastSearch) find(
 	ctx context.Context,
 	b bucket.Bucket,
-	lives []wire.ClusterID,
+	timelines []wire.ClusterID,
 	names []string,
 	recent func(string) bool,
 ) (map[string]Written, error) {
 	found := map[string]Written{}
-	for i, life := range lives {
-		// Drop the names that were found in a newer life.
+	for i, timeline := range timelines {
+		// Drop the names that were found in a newer timeline.
 		names = slices.DeleteFunc(slices.Clone(names), func(name string) bool {
 			return found[name].Group != 0
 		})
@@ -204,13 +205,13 @@ func (s *pastSearch) find(
 			break
 		}
 
-		r := readerOf(b, life)
+		r := readerOf(b, timeline)
 		var packed map[string]namesakes
 		// Read the packs before the folders, so that a section which is sorted meanwhile is
 		// not missed.
 		if i > 0 || slices.ContainsFunc(names, recent) {
 			var err error
-			packed, err = s.inPacks(ctx, r, lives, names)
+			packed, err = s.inPacks(ctx, r, timelines, names)
 			if err != nil {
 				return nil, err
 			}
@@ -227,7 +228,7 @@ func (s *pastSearch) find(
 				all.add(p.Extent)
 			}
 			if w, has := all.lastWritten(); has {
-				w.Life = r.Life()
+				w.Timeline = r.Timeline()
 				found[name] = w
 			}
 		}
@@ -277,7 +278,7 @@ const pageObjects = 1000
 // listIfShort returns the objects in the folder of a name, if one request lists them all. It
 // reports false if they fill a page, or if the request fails.
 func (r *Reader) listIfShort(ctx context.Context, name string) (pieces []piece, isShort bool) {
-	return r.listFolderIfShort(ctx, records.KeyspacesFolder(r.lifeID, name))
+	return r.listFolderIfShort(ctx, records.KeyspacesFolder(r.timelineID, name))
 }
 
 // listFolderIfShort is listIfShort for any folder.
@@ -290,7 +291,7 @@ func (r *Reader) listFolderIfShort(ctx context.Context, folder string) (pieces [
 		if err != nil || count == pageObjects {
 			return nil, false
 		}
-		if e, ours := records.ParseKey(r.lifeID, o.Key); ours {
+		if e, ours := records.ParseKey(r.timelineID, o.Key); ours {
 			pieces = append(pieces, piece{Extent: e, object: o})
 		}
 	}
@@ -300,7 +301,7 @@ func (r *Reader) listFolderIfShort(ctx context.Context, folder string) (pieces [
 // endsInLongFolders returns the objects of the names that the inventory has. It lists the folder of
 // a name that the inventory lacks, or whose last object may not have the latest time.
 func (r *Reader) endsInLongFolders(ctx context.Context, names []string) ([]piece, error) {
-	v, err := r.currentInventory(ctx, records.KeyspacesFolder(r.lifeID, ""))
+	v, err := r.currentInventory(ctx, records.KeyspacesFolder(r.timelineID, ""))
 	if err != nil && !errors.Is(err, errInventoryUnusable) {
 		return nil, err
 	} else if err != nil || !v.complete {
@@ -310,7 +311,7 @@ func (r *Reader) endsInLongFolders(ctx context.Context, names []string) ([]piece
 	known, disordered := map[string][]piece{}, map[string]bool{}
 	for id := range v.entries {
 		if slices.Contains(names, id.Name) {
-			known[id.Name] = append(known[id.Name], v.pieces(r.lifeID, id)...)
+			known[id.Name] = append(known[id.Name], v.pieces(r.timelineID, id)...)
 			disordered[id.Name] = disordered[id.Name] || v.disordered[id]
 		}
 	}
@@ -328,78 +329,80 @@ func (r *Reader) endsInLongFolders(ctx context.Context, names []string) ([]piece
 	return append(pieces, listed...), err
 }
 
-// lineage returns the life own and its predecessors back to the time since, newest first. found has
-// all lives in the bucket, and name is the cluster's name.
+// lineage returns the timeline own and its predecessors back to the time since, newest first. found
+// has all timelines in the bucket, and name is the cluster's name.
 //
-// An earlier life with the same cluster id is always a predecessor. But a cluster that is restored,
-// or bootstrapped again with another CA, has another id. So a life with the same cluster name
-// counts as a predecessor too, unless it was still written to when its successor began.
+// An earlier timeline with the same cluster id is always a predecessor. But a cluster that is
+// restored, or bootstrapped again with another CA, has another id. So a timeline with the same
+// cluster name counts as a predecessor too, unless it was still written to when its successor
+// began.
 func lineage(
 	ctx context.Context,
 	b bucket.Bucket,
-	found map[wire.ClusterID]foundLife,
-	own foundLife,
+	found map[wire.ClusterID]foundTimeline,
+	own foundTimeline,
 	name string,
 	since int64,
 ) ([]wire.ClusterID, error) {
-	// next is the oldest life accepted so far, and so the successor of the life that is examined.
-	lives, next := []wire.ClusterID{own.id}, own
-	newestFirst := slices.SortedFunc(maps.Values(found), func(a, b foundLife) int {
+	// next is the oldest timeline accepted so far, and so the successor of the timeline that is
+	// examined.
+	timelines, next := []wire.ClusterID{own.id}, own
+	newestFirst := slices.SortedFunc(maps.Values(found), func(a, b foundTimeline) int {
 		return cmp.Compare(b.began, a.began)
 	})
-	for _, life := range newestFirst {
-		// Every remaining life had ended when next began, which was before since.
+	for _, timeline := range newestFirst {
+		// Every remaining timeline had ended when next began, which was before since.
 		if next.began < since {
 			break
 		}
-		if life.id == own.id || life.began > own.began {
+		if timeline.id == own.id || timeline.began > own.began {
 			continue
 		}
-		if life.cluster != next.cluster {
-			if life.name(ctx, b) != name {
+		if timeline.cluster != next.cluster {
+			if timeline.name(ctx, b) != name {
 				continue
 			}
-			// These are the times at which the life was written to.
-			times, err := life.times(ctx, b)
+			// These are the times at which the timeline was written to.
+			times, err := timeline.times(ctx, b)
 			if err != nil {
 				return nil, err
 			} else if len(times) == 0 || slices.Max(times) > next.began {
 				continue
 			}
 		}
-		lives, next = append(lives, life.id), life
+		timelines, next = append(timelines, timeline.id), timeline
 	}
-	// life.name reports no error. If ctx has ended, a predecessor may have been skipped only
+	// timeline.name reports no error. If ctx has ended, a predecessor may have been skipped only
 	// because its name was not read, so the result must not be used.
-	return lives, ctx.Err()
+	return timelines, ctx.Err()
 }
 
-// LastWritten returns the last keyspace of a name that was ever written to, in the life that r
+// LastWritten returns the last keyspace of a name that was ever written to, in the timeline that r
 // reads or in one of its predecessors. It needs no private key.
 func (r *Reader) LastWritten(ctx context.Context, name string) (_ Written, found bool, _ error) {
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return Written{}, false, err
 	}
-	lives, err := r.lineage(ctx)
+	timelines, err := r.lineage(ctx)
 	if err != nil {
 		return Written{}, false, err
 	}
-	return r.lastWrittenIn(ctx, lives, name)
+	return r.lastWrittenIn(ctx, timelines, name)
 }
 
-// lineage returns the life that r reads and all its predecessors, newest first.
+// lineage returns the timeline that r reads and all its predecessors, newest first.
 func (r *Reader) lineage(ctx context.Context) ([]wire.ClusterID, error) {
-	all, err := findLives(ctx, r.bucket)
+	all, err := findTimelines(ctx, r.bucket)
 	if err != nil {
 		return nil, err
 	}
-	return lineage(ctx, r.bucket, all, r.life, r.life.name(ctx, r.bucket), 0)
+	return lineage(ctx, r.bucket, all, r.timeline, r.timeline.name(ctx, r.bucket), 0)
 }
 
 // lastWrittenIn returns the last keyspace of a name that was written to, from the first of the
 // lives that has one.
-func (r *Reader) lastWrittenIn(ctx context.Context, lives []wire.ClusterID, name string) (_ Written, found bool, _ error) {
-	written, err := newPastSearch().find(ctx, r.bucket, lives, []string{name}, func(string) bool {
+func (r *Reader) lastWrittenIn(ctx context.Context, timelines []wire.ClusterID, name string) (_ Written, found bool, _ error) {
+	written, err := newPastSearch().find(ctx, r.bucket, timelines, []string{name}, func(string) bool {
 		return true
 	})
 	w, found := written[name]
@@ -407,10 +410,10 @@ func (r *Reader) lastWrittenIn(ctx context.Context, lives []wire.ClusterID, name
 }
 
 // Past reports which of the requested names are free in the cluster, but have data in the backup.
-// The objects of an earlier life never expire, so such a life counts only for one retention period
-// after its end. If the backup cannot be read, the result says why, and lists the names that may
-// have data. A search that is only slow goes on in the next request (see listingjob.go). The only
-// error is that of ctx.
+// The objects of an earlier timeline never expire, so such a timeline counts only for one retention
+// period after its end. If the backup cannot be read, the result says why, and lists the names that
+// may have data. A search that is only slow goes on in the next request (see listingjob.go). The
+// only error is that of ctx.
 func (s *Shipper) Past(ctx context.Context, q ops.PastRequest) (ops.Pasts, error) {
 	view := s.host.View()
 	names := slices.DeleteFunc(slices.Clone(q.Keyspaces), func(name string) bool {
@@ -437,70 +440,71 @@ func (s *Shipper) Past(ctx context.Context, q ops.PastRequest) (ops.Pasts, error
 	return pasts, ctx.Err()
 }
 
-// readPast opens the bucket, lists its lives within shipInterval, and searches them for the names.
+// readPast opens the bucket, lists its timelines within shipInterval, and searches them for the
+// names.
 func (s *Shipper) readPast(ctx context.Context, view *catalog.View, names []string) (ops.Pasts, error) {
 	var pasts ops.Pasts
-	search := func(ctx context.Context, t *target, found map[wire.ClusterID]foundLife) (err error) {
+	search := func(ctx context.Context, t *target, found map[wire.ClusterID]foundTimeline) (err error) {
 		pasts, err = s.searchPast(ctx, t, found, view, names)
 		return err
 	}
-	if err := s.readLives(ctx, view.Backup(), shipInterval, search); err != nil {
+	if err := s.readTimelines(ctx, view.Backup(), shipInterval, search); err != nil {
 		return ops.Pasts{}, err
 	}
 	return pasts, nil
 }
 
-// searchPast looks for the names in the present life, which is that of t, and in its predecessors
-// within the retention period. found has all lives in the bucket.
+// searchPast looks for the names in the present timeline, which is that of t, and in its
+// predecessors within the retention period. found has all timelines in the bucket.
 func (s *Shipper) searchPast(
 	ctx context.Context,
 	t *target,
-	found map[wire.ClusterID]foundLife,
+	found map[wire.ClusterID]foundTimeline,
 	view *catalog.View,
 	names []string,
 ) (pasts ops.Pasts, _ error) {
 	now := time.Now()
-	own, registered := found[t.lifeID]
+	own, registered := found[t.timelineID]
 	if !registered {
-		// The bucket does not list the present life yet. Treat it as beginning now.
-		own = foundLife{id: t.lifeID, cluster: s.cluster(), began: now.UnixMilli()}
+		// The bucket does not list the present timeline yet. Treat it as beginning now.
+		own = foundTimeline{id: t.timelineID, cluster: s.cluster(), began: now.UnixMilli()}
 	}
 
 	since := now.Add(-t.keep()).UnixMilli()
-	lives, err := lineage(ctx, retryingBucket{t.bucket}, found, own, view.Identity.ClusterName, since)
+	timelines, err := lineage(ctx, retryingBucket{t.bucket}, found, own, view.Identity.ClusterName, since)
 	if err != nil {
 		return pasts, err
 	}
 
-	s.past.lives.Store(&lives)
-	written, err := s.past.find(ctx, t.bucket, lives, names, func(name string) bool {
+	s.past.timelines.Store(&timelines)
+	written, err := s.past.find(ctx, t.bucket, timelines, names, func(name string) bool {
 		return certauth.WasDeleted(view, name)
 	})
 	for _, name := range names {
 		if w, has := written[name]; has {
-			pasts.Keyspaces = append(pasts.Keyspaces, w.describe(name, t.lifeID, view))
+			pasts.Keyspaces = append(pasts.Keyspaces, w.describe(name, t.timelineID, view))
 		}
 	}
 	return pasts, err
 }
 
 // Flags returns the flags with which `flotilla keyspace restore` selects w. present is the id of
-// the present life. The result life is "" if w is in that life, and otherwise "--life ID " with a
-// trailing space. The result moment is "--at TIME".
-func (w Written) Flags(present string) (life, moment string) {
-	if w.Life != present {
-		life = "--life " + w.Life + " "
+// the present timeline. The result timeline is "" if w is in that timeline, and otherwise "--life
+// ID " with a trailing space. The result moment is "--at TIME".
+func (w Written) Flags(present string) (timeline, moment string) {
+	if w.Timeline != present {
+		timeline = "--life " + w.Timeline + " "
 	}
-	return life, "--at " + formatTime(w.Time.UnixMilli())
+	return timeline, "--at " + formatTime(w.Time.UnixMilli())
 }
 
 // describe returns w in the form that is shown to an operator. present is the cluster's present
-// life, and view is its catalog.
+// timeline, and view is its catalog.
 func (w Written) describe(name string, present wire.ClusterID, view *catalog.View) ops.PastKeyspace {
-	life, moment := w.Flags(present.String())
-	// The keyspace was deleted, and not lost, if the backup has recorded that. For the present life
-	// (life == ""), the catalog may know it too.
-	k := ops.PastKeyspace{Name: name, Deleted: w.ended || (life == "" && isDeleted(view, w.Group))}
+	timeline, moment := w.Flags(present.String())
+	// The keyspace was deleted, and not lost, if the backup has recorded that. For the present
+	// timeline (timeline == ""), the catalog may know it too.
+	k := ops.PastKeyspace{Name: name, Deleted: w.ended || (timeline == "" && isDeleted(view, w.Group))}
 	k.Known = fmt.Sprintf("the backup has its revision %d of %s", w.Revision, formatTime(w.Time.UnixMilli()))
 	// If no later keyspace has this name, the restore finds w without --at, so the flag is left out
 	// of the command. It goes into k.Moment instead, because it will be needed once an empty
@@ -508,26 +512,27 @@ func (w Written) describe(name string, present wire.ClusterID, view *catalog.Vie
 	if !w.hidden {
 		k.Moment, moment = moment, ""
 	}
-	k.Restore = strings.TrimSpace("flotilla keyspace restore " + name + " " + life + moment)
+	k.Restore = strings.TrimSpace("flotilla keyspace restore " + name + " " + timeline + moment)
 	return k
 }
 
 // possiblePasts returns the result of Past if the backup cannot be read, for the reason why. It
-// returns the names that the catalog knows as deleted, or all names if there may be earlier lives.
-// So an outage of the bucket does not block new tenants in a cluster that has lost no keyspace.
+// returns the names that the catalog knows as deleted, or all names if there may be earlier
+// timelines. So an outage of the bucket does not block new tenants in a cluster that has lost no
+// keyspace.
 func (s *Shipper) possiblePasts(view *catalog.View, names []string, why string) ops.Pasts {
-	// Guess whether there are earlier lives. Normally a life has the id of its cluster, and the
-	// setting Life is empty. It is set only if the folder with the cluster's id already held
-	// another history, so a valid id there suggests earlier lives. If the last search began at the
-	// present life, its result replaces this guess.
-	present, hasEarlierLives := records.ParseID(view.Backup().Life)
-	if lives := s.past.lives.Load(); lives != nil && (*lives)[0] == cmp.Or(present, s.cluster()) {
-		hasEarlierLives = len(*lives) > 1
+	// Guess whether there are earlier timelines. Normally a timeline has the id of its cluster, and
+	// the setting Life is empty. It is set only if the folder with the cluster's id already held
+	// another history, so a valid id there suggests earlier timelines. If the last search began at
+	// the present timeline, its result replaces this guess.
+	present, hasEarlierTimelines := records.ParseID(view.Backup().Timeline)
+	if timelines := s.past.timelines.Load(); timelines != nil && (*timelines)[0] == cmp.Or(present, s.cluster()) {
+		hasEarlierTimelines = len(*timelines) > 1
 	}
 
 	pasts := ops.Pasts{Unread: why}
 	for _, name := range names {
-		if deleted := certauth.WasDeleted(view, name); deleted || hasEarlierLives {
+		if deleted := certauth.WasDeleted(view, name); deleted || hasEarlierTimelines {
 			pasts.Keyspaces = append(pasts.Keyspaces, ops.PastKeyspace{
 				Name:      name,
 				Known:     fmt.Sprintf("the backup cannot tell (%.300s)", why),

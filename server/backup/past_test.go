@@ -76,7 +76,7 @@ func TestKeyspacesOfALostClusterAreKnownUntilTheRetentionHasPassed(t *testing.T)
 		simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 			c.apply(c.createBackedUp("a"), put("k", "v", 0))
 			c.wait(shipInterval)
-			lost, names := c.reader().Life(), []string{"a", "new"}
+			lost, names := c.reader().Timeline(), []string{"a", "new"}
 			c.killAll()
 			c.replaceDisks("")
 			if otherID {

@@ -155,7 +155,7 @@ func (p *plan) adviceForKept(ctx context.Context, g *catalog.Group) string {
 		return "this backup does not have it"
 	}
 
-	command := textutil.Command{"flotilla", "keyspace", "restore", g.FormerName, "--from", p.url, "--life", p.Life()}
+	command := textutil.Command{"flotilla", "keyspace", "restore", g.FormerName, "--from", p.url, "--life", p.Timeline()}
 	command = append(command, "--group", fmt.Sprint(g.ID))
 	name := stage.WithSuffix(g.FormerName, fmt.Sprint("-kept-", g.ID))
 	return fmt.Sprintf("`%s` brings it back", append(command, "--as", name))
@@ -266,21 +266,21 @@ func (p *plan) updateAccess(ctx context.Context, g *catalog.Group, revokedThen c
 		p.addFault(wholeCluster, fmt.Errorf("keyspace %s has lost its trust: %w", g.Name, err))
 	}
 	g.Access = certauth.Restricted(g.Access, last.Access)
-	holder, exists := p.newest.Keyspace(g.Name)
+	owner, exists := p.newest.Keyspace(g.Name)
 	if !exists {
 		// A tenant may have come and gone, or be about to come.
 		r := certauth.ReservationOf(p.newest.View, g.Name)
-		isLastHolder := r.Lineage == last.Provenance.Lineage
+		isLastOwner := r.Lineage == last.Provenance.Lineage
 		if r.State == catalog.NameReserved && r.Lineage == 0 {
-			err := p.checkLastHolder(ctx, id, &last.Provenance)
-			isLastHolder = err == nil && last.Provenance.LastBelow != 0
+			err := p.checkLastOwner(ctx, id, &last.Provenance)
+			isLastOwner = err == nil && last.Provenance.LastBelow != 0
 		}
-		if r.State == catalog.NameLifted || (r.State == catalog.NameReserved && !isLastHolder) {
+		if r.State == catalog.NameLifted || (r.State == catalog.NameReserved && !isLastOwner) {
 			p.revokeNextTenant(g, revokedThen)
 		}
 		return
 	}
-	present, _ := p.newest.FindGroup(holder)
+	present, _ := p.newest.FindGroup(owner)
 	if !isRecorded {
 		g.Access = certauth.Restricted(g.Access, present.Access)
 	}
@@ -323,13 +323,13 @@ func (p *plan) groupByName(histories []*keyspaceHistory) map[string][]*keyspaceH
 		hasPermanentName := g.Name == e.Name && isPermanentKeyspace(&g)
 		hadLostName := g.Last.Ended != 0 && p.moment.Time.UnixMilli() > g.Last.Ended
 		hasFormerName := toPastTime && g.Stage().HasLostName() && g.FormerName == e.Name && !hadLostName &&
-			p.isOfHoldersTenant(&g)
+			p.isOfOwnersTenant(&g)
 		switch {
 		case hasPermanentName || hasFormerName:
 			byName[e.Name] = append(byName[e.Name], history)
 		case !p.existedByMoment(history):
 			// The history begins after the moment, so its absence needs no warning.
-		case standingOf(p.catalog.View, history.id()) == laterHolder:
+		case ownershipOf(p.catalog.View, history.id()) == laterOwner:
 			p.laterKeyspaces = append(p.laterKeyspaces, history)
 			p.addWarning(e.Group, "keyspace %s was created or restored after the catalog was last saved: restore it by itself into the new cluster",
 				e.Name)
@@ -341,12 +341,12 @@ func (p *plan) groupByName(histories []*keyspaceHistory) map[string][]*keyspaceH
 	return byName
 }
 
-// isOfHoldersTenant reports whether the keyspace g may stand in for the one that has its former
+// isOfOwnersTenant reports whether the keyspace g may stand in for the one that has its former
 // name in the catalog. The data would get that one's policy, so no date may decide this. Below
 // upgrade level 5 a restore does not pass the tenant id on, but only a restore takes a name.
-func (p *plan) isOfHoldersTenant(g *catalog.Group) bool {
-	holder, _ := p.catalog.Keyspace(g.FormerName)
-	return !passesTenantIDsOn(p.catalog.View) || p.catalog.TenantOf(holder) == p.catalog.TenantOf(g.ID)
+func (p *plan) isOfOwnersTenant(g *catalog.Group) bool {
+	owner, _ := p.catalog.Keyspace(g.FormerName)
+	return !passesTenantIDsOn(p.catalog.View) || p.catalog.TenantOf(owner) == p.catalog.TenantOf(g.ID)
 }
 
 // existedByMoment reports whether history has a piece from the moment or before.

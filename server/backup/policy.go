@@ -15,7 +15,7 @@ import (
 )
 
 // Terms is a keyspace's policy as the backup has saved it: its access rules (Access), and its
-// settings (Wishes). The name has nothing to do with Raft's terms.
+// settings. The name has nothing to do with Raft's terms.
 //
 // The policy is not part of a keyspace's data, but of the cluster's catalog, which the backup saves
 // whenever it changes. For a keyspace that still exists, the policy comes from the newest saved
@@ -76,7 +76,7 @@ func (a *account) findPolicy(ctx context.Context, name string, group wire.GroupI
 		policy, err = a.restrictedPolicyWithoutTenure(ctx, id)
 	}
 	if err == nil {
-		err = a.checkLastHolder(ctx, id, &policy.Provenance)
+		err = a.checkLastOwner(ctx, id, &policy.Provenance)
 	}
 	if err != nil {
 		return Terms{}, err
@@ -85,9 +85,9 @@ func (a *account) findPolicy(ctx context.Context, name string, group wire.GroupI
 	return policy, nil
 }
 
-// checkLastHolder clears p.LastBelow if the name has had a later holder than id, whose data is
+// checkLastOwner clears p.LastBelow if the name has had a later owner than id, whose data is
 // purged. Only a reservation that does not know its tenant goes by LastBelow.
-func (a *account) checkLastHolder(ctx context.Context, id records.HistoryID, p *catalog.Provenance) error {
+func (a *account) checkLastOwner(ctx context.Context, id records.HistoryID, p *catalog.Provenance) error {
 	_, isTaken := a.newest.Keyspace(id.Name)
 	if p.LastBelow == 0 || isTaken || a.newest.Reservation(id.Name).Lineage != 0 {
 		return nil
@@ -103,7 +103,7 @@ func (a *account) checkLastHolder(ctx context.Context, id records.HistoryID, p *
 	return err
 }
 
-// lastPolicy returns the last policy of a holder's tenant, without the revocations. isRecorded is
+// lastPolicy returns the last policy of a owner's tenant, without the revocations. isRecorded is
 // that of recordedPolicy.
 func (a *account) lastPolicy(ctx context.Context, id records.HistoryID) (policy Terms, isRecorded bool, err error) {
 	policy, isRecorded, err = a.recordedPolicy(ctx, id)
@@ -113,7 +113,7 @@ func (a *account) lastPolicy(ctx context.Context, id records.HistoryID) (policy 
 	return policy, isRecorded, err
 }
 
-// recordedPolicy is lastPolicy for a holder that has had its name at upgrade level 9. isRecorded is
+// recordedPolicy is lastPolicy for a owner that has had its name at upgrade level 9. isRecorded is
 // false for any other.
 func (a *account) recordedPolicy(ctx context.Context, id records.HistoryID) (_ Terms, isRecorded bool, _ error) {
 	if !a.hasTenures() {
@@ -145,7 +145,7 @@ func (a *account) lastRowOfTenant(ctx context.Context, name string, first savedR
 		return first, nil
 	}
 	last, tenant := first, first.TenantID(a.Cluster())
-	later := a.possibleLaterHolders(records.HistoryID{Name: name, Group: first.ID})
+	later := a.possibleLaterOwners(records.HistoryID{Name: name, Group: first.ID})
 	// A catalog must have each keyspace that has followed one of the tenant's, and may be its own.
 	isNeeded := map[wire.GroupID]bool{}
 	need := func(row *savedRow) {
@@ -161,7 +161,7 @@ func (a *account) lastRowOfTenant(ctx context.Context, name string, first savedR
 		switch {
 		case err != nil:
 			return savedRow{}, err
-		case row.Name == "" && (isNeeded[id.Group] || standingOf(a.newest.View, id) == laterHolder):
+		case row.Name == "" && (isNeeded[id.Group] || ownershipOf(a.newest.View, id) == laterOwner):
 			return savedRow{}, noSavedRow(id)
 		case row.hasAccess() && row.TenantID(a.Cluster()) == tenant && row.rank() > last.rank():
 			last = row
@@ -171,9 +171,9 @@ func (a *account) lastRowOfTenant(ctx context.Context, name string, first savedR
 	return last, nil
 }
 
-// possibleLaterHolders returns the groups that may have had the name after the holder id. Either
+// possibleLaterOwners returns the groups that may have had the name after the owner id. Either
 // their place among the histories or their ids may say so, since a clock can be wrong.
-func (a *account) possibleLaterHolders(id records.HistoryID) (later []wire.GroupID) {
+func (a *account) possibleLaterOwners(id records.HistoryID) (later []wire.GroupID) {
 	isPast := false
 	for _, history := range a.historiesOf(id.Name) {
 		if other := history.id().Group; isPast || other > id.Group {

@@ -25,7 +25,7 @@ func (a *account) restrictedPolicyWithoutTenure(ctx context.Context, id records.
 	return policy, err
 }
 
-// policyWithoutTenure returns the policy from the last catalog in which the holder id, or the group
+// policyWithoutTenure returns the policy from the last catalog in which the owner id, or the group
 // that has replaced it, has the name.
 func (a *account) policyWithoutTenure(ctx context.Context, id records.HistoryID) (Terms, error) {
 	// The keyspace is gone if it is deleted, or if it has lost its name, and that is free or

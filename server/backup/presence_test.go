@@ -36,7 +36,7 @@ func TestDryRunsSeeAnObjectThatWasLostSinceTheAudit(t *testing.T) {
 			c.sort()
 		}
 		check(t, c.nodes[1].audit(t.Context(), c.openTarget()))
-		compared, err := c.nodes[1].Compare(t.Context(), ops.BackupPlace{}, []ops.Remains{{Group: g, Keyspace: "a"}})
+		compared, err := c.nodes[1].Compare(t.Context(), ops.BackupLocation{}, []ops.Remains{{Group: g, Keyspace: "a"}})
 		check(t, err)
 		expect := func(lost string) {
 			t.Helper()

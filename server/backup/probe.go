@@ -21,8 +21,8 @@ import (
 	"flotilla/server/backup/internal/storage"
 )
 
-// A name says little about a place: one path may lead to another disk at each node, and two paths
-// to the same one. This file finds out by writing a small object, and looking for it.
+// A name says little about a location: one path may lead to another disk at each node, and two
+// paths to the same one. This file finds out by writing a small object, and looking for it.
 
 // probeService is the call between nodes that carries a probe.
 var probeService = peerrpc.NewService("backup.probe", peerrpc.Record[probe](&codec), peerrpc.Empty)
@@ -45,8 +45,8 @@ func (s *Shipper) checkNotEmptied(ctx context.Context, t *target) error {
 	if _, wasUsed := lastRemembered(s.host.View(), isHere); !wasUsed || bucket.IsS3(t.settings.To) {
 		return nil
 	}
-	lives, err := findLives(ctx, t.bucket)
-	if len(lives) > 0 {
+	timelines, err := findTimelines(ctx, t.bucket)
+	if len(timelines) > 0 {
 		return nil
 	} else if err != nil && !errors.Is(err, storage.ErrEmpty) && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("node %d cannot read %s: %w", s.host.NodeID(), t.settings.To, err)
@@ -92,7 +92,7 @@ func (s *Shipper) cannotWrite(t *target, err error) error {
 
 // withProbeObject writes an object to t, and deletes it after use has run.
 func (s *Shipper) withProbeObject(ctx context.Context, t *target, use func(key string) error) error {
-	key := records.ProbeKey(t.lifeID)
+	key := records.ProbeKey(t.timelineID)
 	if err := t.bucket.Put(ctx, key, strings.NewReader(key)); err != nil {
 		return s.cannotWrite(t, err)
 	}
@@ -128,25 +128,25 @@ func (s *Shipper) probeNodes(ctx context.Context, t *target) error {
 // isSameFolder reports whether t is the folder of the settings was, under whatever name. A copy is
 // not, because it lacks the latest uploads. In doubt the answer is no, as for a move.
 func (s *Shipper) isSameFolder(ctx context.Context, t *target, was catalog.Backup) bool {
-	if was.IsZero() || t.settings.Life != was.Life {
+	if was.IsZero() || t.settings.Timeline != was.Timeline {
 		return false
 	}
 	if isAt(was, t.settings.To, t.settings.Endpoint) {
 		return true
 	}
 	// A move to an empty place must not wait for the former one, which may hang.
-	if has, _ := hasHistory(ctx, t.bucket, t.lifeID); !has {
+	if has, _ := hasHistory(ctx, t.bucket, t.timelineID); !has {
 		return false
 	}
 
 	err := s.withProbeObject(ctx, t, func(key string) error {
 		ctx, cancel := context.WithTimeout(ctx, reachTimeout)
 		defer cancel()
-		look := func(ctx context.Context, former *target, _ map[wire.ClusterID]foundLife) error {
+		look := func(ctx context.Context, former *target, _ map[wire.ClusterID]foundTimeline) error {
 			_, err := fetch(ctx, former.bucket, key, 0, int64(len(key)))
 			return err
 		}
-		return s.readLives(ctx, was, shipInterval, look)
+		return s.readTimelines(ctx, was, shipInterval, look)
 	})
 	return err == nil
 }
@@ -166,17 +166,17 @@ func (s *Shipper) serveProbe(ctx context.Context, _ flotilla.NodeID, p probe) (p
 	return peerrpc.None{}, nil
 }
 
-// checkOutsideData refuses a place that would be lost together with this node's data directory.
-func (s *Shipper) checkOutsideData(place string) error {
-	if bucket.IsS3(place) {
+// checkOutsideData refuses a location that would be lost together with this node's data directory.
+func (s *Shipper) checkOutsideData(location string) error {
+	if bucket.IsS3(location) {
 		return nil
 	}
 	data, err := os.Stat(s.dir)
 	if err != nil {
 		return err
 	}
-	// The place may not exist yet, and any of its parents may be a symbolic link.
-	for path := filepath.Clean(place); path != filepath.Dir(path); path = filepath.Dir(path) {
+	// The location may not exist yet, and any of its parents may be a symbolic link.
+	for path := filepath.Clean(location); path != filepath.Dir(path); path = filepath.Dir(path) {
 		if target, err := filepath.EvalSymlinks(path); err == nil {
 			path = target
 		}
@@ -191,7 +191,7 @@ func (s *Shipper) checkOutsideData(place string) error {
 // it can read the object that the probe's sender has written, whose key is writtenKey. The content
 // of each probe object is its own key.
 func probeLocally(ctx context.Context, t *target, writtenKey string) error {
-	own := records.ProbeKey(t.lifeID)
+	own := records.ProbeKey(t.timelineID)
 	if err := t.bucket.Put(ctx, own, strings.NewReader(own)); err != nil {
 		return err
 	}
@@ -199,7 +199,7 @@ func probeLocally(ctx context.Context, t *target, writtenKey string) error {
 	if errors.Is(err, bucket.ErrMissing) || err == nil && !bytes.Equal(content, []byte(writtenKey)) {
 		err = errors.New("it does not see what another node has written there")
 	}
-	for _, failure := range t.bucket.List(ctx, records.ProbesFolder(t.lifeID)) {
+	for _, failure := range t.bucket.List(ctx, records.ProbesFolder(t.timelineID)) {
 		err = cmp.Or(err, failure)
 	}
 	return cmp.Or(err, t.bucket.Delete(ctx, []string{own}))

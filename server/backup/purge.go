@@ -67,14 +67,14 @@ func (r *Reader) Deleted(ctx context.Context, ids []wire.GroupID) ([]wire.GroupI
 	}), nil
 }
 
-// OtherLives returns the ids of the other lives at the same location. A life is one history of a
-// cluster, with a folder of its own, and a recovery may begin a new one. Other lives may keep a
-// purged keyspace's data indefinitely: a purge leaves them alone, and nothing of an earlier life
-// expires.
-func (r *Reader) OtherLives(ctx context.Context) (ids []string, _ error) {
-	found, err := findLives(ctx, r.bucket)
+// OtherTimelines returns the ids of the other timelines at the same location. A timeline is one
+// history of a cluster, with a folder of its own, and a recovery may begin a new one. Other lives
+// may keep a purged keyspace's data indefinitely: a purge leaves them alone, and nothing of an
+// earlier timeline expires.
+func (r *Reader) OtherTimelines(ctx context.Context) (ids []string, _ error) {
+	found, err := findTimelines(ctx, r.bucket)
 	for id := range found {
-		if id != r.lifeID {
+		if id != r.timelineID {
 			ids = append(ids, id.String())
 		}
 	}
@@ -104,7 +104,7 @@ func (r *Reader) Purge(ctx context.Context, ids []wire.GroupID) (done Purged, _ 
 		if len(found.keys)+len(found.packs) == 0 {
 			return done, cmp.Or(
 				r.dropRecords(ctx, ids),
-				r.dropFloorWith(ctx, ids),
+				r.dropSortedUpToWith(ctx, ids),
 				bucket.RemoveInterrupted(ctx, r.url),
 				r.unreadableSince(0),
 			)
@@ -140,7 +140,7 @@ type purgeable struct {
 // returns what it has found up to then.
 func (r *Reader) findPurgeable(ctx context.Context, ids []wire.GroupID) (purgeable, error) {
 	found := purgeable{packs: map[string]bucket.Object{}}
-	r.ignoresFloor = true // A pack that is sorted may still be there.
+	r.ignoresSortedUpTo = true // A pack that is sorted may still be there.
 	err := r.eachKeyspace(ctx, "", wholeHistory, func(history *keyspaceHistory) error {
 		for _, p := range history.pieces {
 			if !slices.Contains(ids, p.Group) {
@@ -193,7 +193,7 @@ func (r *Reader) repack(ctx context.Context, o bucket.Object, toDelete func(reco
 			ctx,
 			verifyingBucket{r.bucket},
 			key,
-			records.ObjectWriter{Index: records.Index{Cluster: r.lifeID}},
+			records.ObjectWriter{Index: records.Index{Cluster: r.timelineID}},
 			func(w *records.ObjectWriter) (err error) {
 				for _, s := range kept {
 					err = cmp.Or(err, w.AddEncoded(s.Section, bytes.NewReader(stored[s.Offset:])))

@@ -28,23 +28,23 @@ func (c *cluster) deleteAudited() (deleted, kept flotilla.GroupID) {
 func TestRecoveryExpectsNothingOfAPurgedKeyspace(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		deleted, kept := c.deleteAudited()
-		lives, err := Lives(t.Context(), c.source.Location)
+		timelines, err := Timelines(t.Context(), c.source.Location)
 		check(t, err)
 		r := c.reader()
 		_, err = r.Purge(t.Context(), []flotilla.GroupID{deleted})
 		check(t, err)
 
-		marks, _, err := readWatermarks(t.Context(), r.bucket, r.lifeID)
+		marks, _, err := readWatermarks(t.Context(), r.bucket, r.timelineID)
 		check(t, err)
 		if marks[deleted].To != 0 || marks[kept].Seen == 0 {
 			t.Errorf("after the purge of group %d, the watermarks are %+v", deleted, marks)
 		}
-		result, err := c.nodes[1].Compare(t.Context(), ops.BackupPlace{}, []ops.Remains{{Group: deleted, Keyspace: "a"}})
+		result, err := c.nodes[1].Compare(t.Context(), ops.BackupLocation{}, []ops.Remains{{Group: deleted, Keyspace: "a"}})
 		check(t, err)
 		if found := result.Copies[deleted]; found.Ahead {
 			t.Errorf("a recovery would wait for %+v", found)
 		}
-		if after, err := Lives(t.Context(), c.source.Location); err != nil || after[0].Last.After(lives[0].Last) {
+		if after, err := Timelines(t.Context(), c.source.Location); err != nil || after[0].Last.After(timelines[0].Last) {
 			t.Errorf("the purge counts as a write to the life: %+v, %v", after, err)
 		}
 	})

@@ -46,9 +46,9 @@ type Source struct {
 	// TempDir is the directory that holds the state of one keyspace while it is restored. The
 	// default is the system's temporary directory.
 	TempDir string
-	// Life selects one history of the cluster, if the bucket has several. It is the id of a Life, a
-	// prefix of that id, or LatestLife. It may be empty if there is only one.
-	Life string
+	// Timeline selects one history of the cluster, if the bucket has several. It is the id of a
+	// Life, a prefix of that id, or LatestTimeline. It may be empty if there is only one.
+	Timeline string
 	// ExactTimes refuses a time that is finer than a millisecond, if the keyspace was written in
 	// that millisecond. Without it, a time includes all writes of its millisecond.
 	ExactTimes bool
@@ -68,11 +68,11 @@ type Source struct {
 //  2. readPieces downloads and decodes the pieces that the caller has chosen from a history.
 type Reader struct {
 	bucket bucket.Bucket
-	// life is the history of the cluster that is read. lifeID is its id, which appears in the keys
-	// and in the objects. marker is the object with the cluster's name, which is fetched to test
-	// whether the bucket responds.
-	life       foundLife
-	lifeID     wire.ClusterID
+	// timeline is the history of the cluster that is read. timelineID is its id, which appears in
+	// the keys and in the objects. marker is the object with the cluster's name, which is fetched
+	// to test whether the bucket responds.
+	timeline   foundTimeline
+	timelineID wire.ClusterID
 	marker     bucket.Object
 	identities []age.Identity
 	tempDir    string
@@ -86,9 +86,10 @@ type Reader struct {
 	spool      *spool
 	// tails, unless nil, has what was downloaded to read those indexes.
 	tails *packTails
-	// floor is where the last listing of the packs began. With ignoresFloor, all packs are listed.
-	floor        records.Floor
-	ignoresFloor bool
+	// sortedUpTo is where the last listing of the packs began. With ignoresSortedUpTo, all packs
+	// are listed.
+	sortedUpTo        records.SortedUpTo
+	ignoresSortedUpTo bool
 	// recordedEnds are the watermarks that were read last. A history that falls short of its own is
 	// looked for below the floor too.
 	recordedEnds watermarks
@@ -143,9 +144,9 @@ func Open(ctx context.Context, s Source) (_ *Reader, err error) {
 }
 
 func (r *Reader) findCluster(ctx context.Context, s Source) (err error) {
-	r.life, err = chooseLife(ctx, r.bucket, s)
-	r.lifeID = r.life.id
-	r.marker = r.life.nameObject
+	r.timeline, err = chooseTimeline(ctx, r.bucket, s)
+	r.timelineID = r.timeline.id
+	r.marker = r.timeline.nameObject
 	return err
 }
 
@@ -160,8 +161,8 @@ func (r *Reader) Close() {
 func (r *Reader) Twin() *Reader {
 	return &Reader{
 		bucket:     r.bucket,
-		life:       r.life,
-		lifeID:     r.lifeID,
+		timeline:   r.timeline,
+		timelineID: r.timelineID,
 		marker:     r.marker,
 		identities: r.identities,
 		tempDir:    r.tempDir,
@@ -175,10 +176,10 @@ func (r *Reader) Twin() *Reader {
 }
 
 // Cluster returns the id of the cluster whose backup this is.
-func (r *Reader) Cluster() wire.ClusterID { return r.life.cluster }
+func (r *Reader) Cluster() wire.ClusterID { return r.timeline.cluster }
 
-// Life returns the id of the life that is read, in hexadecimal.
-func (r *Reader) Life() string { return r.lifeID.String() }
+// Timeline returns the id of the timeline that is read, in hexadecimal.
+func (r *Reader) Timeline() string { return r.timelineID.String() }
 
 // eachKeyspace calls visit with the history of each group that has had the given name, or of all
 // groups if name is empty. It reads the packs before the folders, so a section that moves meanwhile
@@ -200,7 +201,7 @@ func (r *Reader) eachWithPacks(
 	packs []bucket.Object,
 	visit func(*keyspaceHistory) error,
 ) error {
-	packed, ends := r.piecesIn(packs, name), r.newFloorCheck(name)
+	packed, ends := r.piecesIn(packs, name), r.newSortedUpToCheck(name)
 	// visitWhole adds the sections in packs to a history, and visits it unless it stays empty.
 	visitWhole := func(id records.HistoryID, history *keyspaceHistory) error {
 		history.pieces = append(history.pieces, packed[id]...)
@@ -338,7 +339,7 @@ func (r *Reader) fetch(ctx context.Context, key string, offset, length int64) ([
 
 // indexOf downloads the index of an object, and returns the sections that it lists.
 func (r *Reader) indexOf(ctx context.Context, o bucket.Object) ([]records.LocatedSection, error) {
-	return records.ReadIndex(r.lifeID, o.Size, func(offset, length int64) ([]byte, error) {
+	return records.ReadIndex(r.timelineID, o.Size, func(offset, length int64) ([]byte, error) {
 		return r.fetch(ctx, o.Key, offset, length)
 	})
 }
@@ -372,7 +373,7 @@ func (r *Reader) open(ctx context.Context, p piece) (o openedPiece) {
 		// The piece is a small object. Download it, and read its index from memory.
 		o.stored, o.err = r.fetch(ctx, p.object.Key, 0, p.size())
 		if o.err == nil {
-			o.sections, o.err = records.ReadIndex(r.lifeID, p.size(), func(offset, length int64) ([]byte, error) {
+			o.sections, o.err = records.ReadIndex(r.timelineID, p.size(), func(offset, length int64) ([]byte, error) {
 				return o.stored[offset:][:length], nil
 			})
 		}

@@ -17,8 +17,8 @@ import (
 // of a part of it (see window.go).
 //
 // The result must be the one that a listing gives. The older objects matter to a later moment in
-// one way: they may show that a clock was wrong, which puts later times in doubt (see timeline.go).
-// Therefore the whole folder is listed in two cases:
+// one way: they may show that a clock was wrong, which puts later times in doubt (see
+// timeorder.go). Therefore the whole folder is listed in two cases:
 //   - The inventory has noted that the keyspace's times were out of order (inventory.trim).
 //   - The replay finds times out of order (State.timesFall). How far that doubt reaches depends on
 //     the older objects.
@@ -150,7 +150,7 @@ func withPackedPieces(listed []piece, known []*keyspaceHistory) []*keyspaceHisto
 func (r *Reader) listFolders(ctx context.Context, names []string) ([]piece, error) {
 	var folders []string
 	for _, name := range names {
-		folders = append(folders, records.KeyspacesFolder(r.lifeID, name))
+		folders = append(folders, records.KeyspacesFolder(r.timelineID, name))
 	}
 	return r.listPieces(ctx, folders)
 }
@@ -159,7 +159,7 @@ func (r *Reader) listFolders(ctx context.Context, names []string) ([]piece, erro
 func (r *Reader) listPieces(ctx context.Context, prefixes []string) ([]piece, error) {
 	found := make([][]piece, len(prefixes))
 	err := listConcurrently(ctx, len(prefixes), fetchesAtOnce, func(ctx context.Context, i int) error {
-		return eachHistory(ctx, r.bucket, r.lifeID, prefixes[i], func(history *keyspaceHistory) error {
+		return eachHistory(ctx, r.bucket, r.timelineID, prefixes[i], func(history *keyspaceHistory) error {
 			found[i] = append(found[i], history.pieces...)
 			return nil
 		})

@@ -61,7 +61,7 @@ func TestInventoryHidesNoWrongClock(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			forge(t, func(t *testing.T, f *forged) {
 				// The first base must leave its pack, because every reader sees the packs.
-				packs, err := listPacks(t.Context(), f.target.bucket, f.target.lifeID)
+				packs, err := listPacks(t.Context(), f.target.bucket, f.target.timelineID)
 				check(t, err)
 				_, err = (&batch{limit: 1 << 20}).sort(t.Context(), f.target, f.dir, packs)
 				check(t, err)

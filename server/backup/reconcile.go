@@ -17,9 +17,9 @@ import (
 
 // This file checks the backup's folder against a recovered catalog
 // (DESIGN.md#timelines-after-a-recovery). The folder is the part of the bucket that holds one
-// history of the cluster, which is called a life. A target t is the opened bucket, and t.lifeID is
-// the id of the life and names its folder. The folder consists of pieces, each a part of one
-// group's history, and an extent describes such a piece.
+// history of the cluster, which is called a timeline. A target t is the opened bucket, and
+// t.timelineID is the id of the timeline and names its folder. The folder consists of pieces, each
+// a part of one group's history, and an extent describes such a piece.
 //
 // When group 0 loses its quorum, it is recovered from the surviving nodes. That may lose the last
 // changes of the catalog, although the lost nodes have uploaded ("shipped") their effects already:
@@ -33,14 +33,14 @@ import (
 // outcomes:
 //
 //   - The folder has something that the catalog has lost. The histories have then really diverged.
-//     The folder stays as it is, and the cluster begins another life in a new folder.
-//   - Otherwise the life continues. The coordinator stores a marker object, which tells later
+//     The folder stays as it is, and the cluster begins another timeline in a new folder.
+//   - Otherwise the timeline continues. The coordinator stores a marker object, which tells later
 //     coordinators that the catalogs after the recovery are the cluster's own.
 //
 // The uploads of the keyspaces do not wait for this comparison.
 
 // reconciliation records that the folder at location has been checked against a recovery and agrees
-// with it. index identifies the recovery by its place in the log of group 0.
+// with it. index identifies the recovery by its location in the log of group 0.
 type reconciliation struct {
 	location backupLocation
 	index    wire.Index
@@ -62,7 +62,7 @@ func (s *Shipper) isReconciled(view *catalog.View) bool {
 // it.
 func (s *Shipper) reconcile(ctx context.Context, t *target, view *catalog.View) error {
 	r := view.Recovery()
-	unchecked, _, err := uncheckedForks(ctx, t.bucket, t.lifeID, r.Forks)
+	unchecked, _, err := uncheckedForks(ctx, t.bucket, t.timelineID, r.Forks)
 	if err != nil {
 		return err
 	}
@@ -77,7 +77,7 @@ func (s *Shipper) reconcile(ctx context.Context, t *target, view *catalog.View) 
 		return err
 	}
 
-	key := records.ReconciledKey(t.lifeID, r.Epoch)
+	key := records.ReconciledKey(t.timelineID, r.Epoch)
 	err = t.bucket.Put(ctx, key, strings.NewReader(formatTime(time.Now().UnixMilli())))
 	if err == nil {
 		s.reconciled.Store(reconciliationOf(view))
@@ -85,17 +85,17 @@ func (s *Shipper) reconcile(ctx context.Context, t *target, view *catalog.View) 
 	return err
 }
 
-// uncheckedForks returns those of the forks for which the folder of life has no marker yet. It also
-// reports whether that life is settled, which means that an operator has acknowledged the changes
-// that it has lost (see Settle).
+// uncheckedForks returns those of the forks for which the folder of timeline has no marker yet. It
+// also reports whether that timeline is settled, which means that an operator has acknowledged the
+// changes that it has lost (see Settle).
 func uncheckedForks(
 	ctx context.Context,
 	b bucket.Bucket,
-	life wire.ClusterID,
+	timeline wire.ClusterID,
 	forks []catalog.Fork,
 ) (unchecked []catalog.Fork, settled bool, _ error) {
 	markers := map[string]bool{}
-	for o, err := range b.List(ctx, records.RecoveriesFolder(life)) {
+	for o, err := range b.List(ctx, records.RecoveriesFolder(timeline)) {
 		if err != nil {
 			return nil, false, err
 		}
@@ -105,25 +105,25 @@ func uncheckedForks(
 	for i, f := range forks {
 		// A marker also covers the recoveries before its own. The epoch 0 stands for a recovery in
 		// a cluster from which this one was restored, which needs no check.
-		if f.Epoch == 0 || markers[records.ReconciledKey(life, f.Epoch)] {
+		if f.Epoch == 0 || markers[records.ReconciledKey(timeline, f.Epoch)] {
 			unchecked = forks[i+1:]
 		}
 	}
-	return unchecked, markers[records.SettledKey(life)], nil
+	return unchecked, markers[records.SettledKey(timeline)], nil
 }
 
-// wasLeftAfterRevert reports whether a cluster has found another history in the folder of life,
+// wasLeftAfterRevert reports whether a cluster has found another history in the folder of timeline,
 // although the folder had agreed with its last recovery.
-func wasLeftAfterRevert(ctx context.Context, b bucket.Bucket, life wire.ClusterID) (bool, error) {
+func wasLeftAfterRevert(ctx context.Context, b bucket.Bucket, timeline wire.ClusterID) (bool, error) {
 	markers := map[string]bool{}
 	isForked := false
-	for _, folder := range []string{records.ForksFolder(life), records.RecoveriesFolder(life)} {
+	for _, folder := range []string{records.ForksFolder(timeline), records.RecoveriesFolder(timeline)} {
 		for o, err := range b.List(ctx, folder) {
 			if err != nil {
 				return false, err
 			}
-			markers[strings.TrimPrefix(o.Key, records.RecoveriesFolder(life))] = true
-			isForked = isForked || folder == records.ForksFolder(life)
+			markers[strings.TrimPrefix(o.Key, records.RecoveriesFolder(timeline))] = true
+			isForked = isForked || folder == records.ForksFolder(timeline)
 		}
 	}
 	for name := range markers {
@@ -137,9 +137,9 @@ func wasLeftAfterRevert(ctx context.Context, b bucket.Bucket, life wire.ClusterI
 // checkNotShutOut fails if the folder has a marker which says that the node self is gone (see
 // gonenodes.go), or any marker of a recovery that view does not know. The node is then one of the
 // lost nodes, and reaches no survivor. It must not ship into the survivors' folder. Nor must it
-// begin a new life, because a restore would take that life for the latest.
+// begin a new timeline, because a restore would take that timeline for the latest.
 func (t *target) checkNotShutOut(ctx context.Context, view *catalog.View, self wire.NodeID) error {
-	for o, err := range t.bucket.List(ctx, records.RecoveriesFolder(t.lifeID)) {
+	for o, err := range t.bucket.List(ctx, records.RecoveriesFolder(t.timelineID)) {
 		if err != nil {
 			return err
 		}
@@ -158,7 +158,7 @@ func (t *target) findLostChanges(
 	view *catalog.View,
 	forks []catalog.Fork,
 ) (found string, _ error) {
-	r := readerOf(t.bucket, t.lifeID)
+	r := readerOf(t.bucket, t.timelineID)
 	defer t.comparisons.share(r)()
 	a, err := r.readAccount(ctx, aboutGroups)
 	if err != nil {
@@ -204,7 +204,7 @@ func lostAt(f catalog.Fork, view *catalog.View, e records.Extent) string {
 
 // PrepareRecovery must be called before a data group is recovered from its surviving replicas,
 // whose log reaches up to the index keptUpTo. If the folder has a later state of the group, or
-// cannot be listed, the backup begins another life, and PrepareRecovery reports true.
+// cannot be listed, the backup begins another timeline, and PrepareRecovery reports true.
 //
 // The old folder must not be continued in that case. Say that it has the group up to index 120, and
 // the survivors only up to 100. The state at 120 would count as the newest there until the
@@ -214,10 +214,10 @@ func lostAt(f catalog.Fork, view *catalog.View, e records.Extent) string {
 // It reads the backup at the location named, or the cluster's own if that is zero.
 func (s *Shipper) PrepareRecovery(
 	ctx context.Context,
-	named ops.BackupPlace,
+	named ops.BackupLocation,
 	id wire.GroupID,
 	keptUpTo wire.Index,
-) (newLife bool, _ error) {
+) (newTimeline bool, _ error) {
 	settings := s.host.View().Backup()
 	if settings.IsZero() {
 		return false, nil
@@ -235,9 +235,9 @@ func (s *Shipper) PrepareRecovery(
 	shipped, _, _ := s.tracker.position(id)
 	found := copies[id]
 	// found is the backup's copy of the group, and shipped is how far this node knows the group to
-	// be uploaded. The life can continue if the copy belongs to an earlier life. It can also
-	// continue if the copy has no more than the survivors (it is not Ahead), and neither
-	// found.Index nor shipped.Index exceeds keptUpTo. But a comparison with another place says
+	// be uploaded. The timeline can continue if the copy belongs to an earlier timeline. It can
+	// also continue if the copy has no more than the survivors (it is not Ahead), and neither
+	// found.Index nor shipped.Index exceeds keptUpTo. But a comparison with another location says
 	// nothing of this folder.
 	mayContinue := found.Earlier || (!found.Ahead && max(found.Index, shipped.Index) <= keptUpTo)
 	if err == nil && !c.elsewhere && mayContinue {
@@ -250,9 +250,9 @@ func (s *Shipper) PrepareRecovery(
 	}
 	defer t.close()
 
-	// beginLife may fail at the bucket after it has changed the catalog. That must not hold up the
-	// recovery, so only check whether the catalog has the new life.
-	err = s.beginLife(ctx, *t.withCheck(s.awaitFolder), records.NextLifeID(t.lifeID))
+	// beginTimeline may fail at the bucket after it has changed the catalog. That must not hold up
+	// the recovery, so only check whether the catalog has the new timeline.
+	err = s.beginTimeline(ctx, *t.withCheck(s.awaitFolder), records.NextTimelineID(t.timelineID))
 	if backupLocationOf(s.host.View().Backup()) == backupLocationOf(settings) {
 		return false, refusal(cmp.Or(err, errors.New("its settings have just changed")))
 	}

@@ -66,7 +66,7 @@ func TestRecovery(t *testing.T) {
 		{"predecessor is not the latest", (*lostCluster).predecessorIsNotTheLatest},
 		{"loss shows without an audit", (*lostCluster).lossShowsWithoutAnAudit},
 		{"printed times lead to their revisions", (*lostCluster).printedTimesLeadToTheirRevisions},
-		{"empty life is not the latest", (*lostCluster).emptyLifeIsNotTheLatest},
+		{"empty life is not the latest", (*lostCluster).emptyTimelineIsNotTheLatest},
 		{"pack without an index is a loss", (*lostCluster).packWithoutAnIndexIsALoss},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -142,9 +142,9 @@ func (x *lostCluster) flip(pieces ...piece) {
 // sortThrough sorts the packs, with b in front of the bucket.
 func (x *lostCluster) sortThrough(b *faultyBucket) error {
 	r := x.readerThrough(b)
-	packs, err := listPacks(x.t.Context(), r.bucket, r.lifeID)
+	packs, err := listPacks(x.t.Context(), r.bucket, r.timelineID)
 	check(x.t, err)
-	to := &target{bucket: b, lifeID: r.lifeID, settings: catalog.Backup{KeepSeconds: 3600}}
+	to := &target{bucket: b, timelineID: r.timelineID, settings: catalog.Backup{KeepSeconds: 3600}}
 	_, err = (&batch{limit: 1 << 20, log: func(string, ...any) {}}).sort(x.t.Context(), to, x.dir, packs)
 	return err
 }
@@ -346,7 +346,7 @@ func (x *lostCluster) earlierMomentKeepsRevocations() {
 
 	for name, open := range map[string]bool{"a": false, "gone": true} {
 		got, err := r.Terms(x.t.Context(), name, x.groups[name])
-		if err != nil || got.Access.Open != open || !got.Wishes.AuditWrites || len(got.Revoked) != 1 {
+		if err != nil || got.Access.Open != open || !got.Settings.AuditWrites || len(got.Revoked) != 1 {
 			x.t.Errorf("%s has the policy %+v, %v", name, got, err)
 		}
 	}
@@ -418,8 +418,8 @@ func (x *lostCluster) predecessorIsNotTheLatest() {
 	check(x.t, putObject(
 		ctx,
 		r.bucket,
-		e.Key(r.lifeID),
-		records.ObjectWriter{Index: records.Index{Cluster: r.lifeID}},
+		e.Key(r.timelineID),
+		records.ObjectWriter{Index: records.Index{Cluster: r.timelineID}},
 		func(w *records.ObjectWriter) error {
 			return w.Add(e, records.Ties{}, s.machine.WriteState)
 		},
@@ -464,20 +464,20 @@ func (x *lostCluster) printedTimesLeadToTheirRevisions() {
 	}
 }
 
-func (x *lostCluster) emptyLifeIsNotTheLatest() {
+func (x *lostCluster) emptyTimelineIsNotTheLatest() {
 	r := x.reader()
 	check(x.t, r.bucket.Put(
 		x.t.Context(),
 		records.SeriesEntry{
-			Life:    records.NewLifeID(),
-			Cluster: records.NewLifeID(),
-			Series:  1,
-			Time:    time.Now().UnixMilli(),
+			Timeline: records.NewTimelineID(),
+			Cluster:  records.NewTimelineID(),
+			Series:   1,
+			Time:     time.Now().UnixMilli(),
 		}.Key(),
 		strings.NewReader("test"),
 	))
-	got, err := chooseLife(x.t.Context(), r.bucket, Source{Life: LatestLife})
-	if err != nil || got.id != r.lifeID {
+	got, err := chooseTimeline(x.t.Context(), r.bucket, Source{Timeline: LatestTimeline})
+	if err != nil || got.id != r.timelineID {
 		x.t.Errorf("the latest is %v, %v", got.id, err)
 	}
 }

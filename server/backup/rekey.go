@@ -5,7 +5,7 @@ import "flotilla/catalog"
 // The backup of a keyspace consists of bases, which are full copies, and of the changes after them.
 // A series is a run of the backup with one location and one set of encryption keys (Recipients).
 // It gives each keyspace a new base. New keys begin a series, and so do --anew and another name for
-// the same place.
+// the same location.
 //
 // If the folder stays the same, it still has the objects that were already uploaded. So each
 // keyspace keeps its position, which says up to which log index it is uploaded, and its changes
@@ -34,5 +34,5 @@ func (t *tracker) rekey(series uint64) {
 	t.counts.changes++
 }
 
-// lacksBase reports whether the keyspace has had no base since rekey.
-func (p position) lacksBase() bool { return p.BaseAt == 0 }
+// isMissingBase reports whether the keyspace has had no base since rekey.
+func (p position) isMissingBase() bool { return p.BaseAt == 0 }

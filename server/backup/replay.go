@@ -63,8 +63,8 @@ type State struct {
 	// Avoided has a sentence for each unusable object that the restore has worked around.
 	Avoided []string
 	// Absence, unless it is nil, says that the keyspace was deleted or replaced while the backup
-	// was stopped or at another place. It may have taken later writes. It is nil unless Latest is
-	// set.
+	// was stopped or at another location. It may have taken later writes. It is nil unless Latest
+	// is set.
 	Absence *Absence
 
 	dir     string
@@ -189,7 +189,7 @@ func (a *account) restore(ctx context.Context, name string, m Moment) (*State, e
 			ErrNoMoment, name, s.Revision)
 	}
 	if err == nil && a.group == 0 {
-		err = a.checkNoLaterHolder(ctx, source, m, s.Revision)
+		err = a.checkNoLaterOwner(ctx, source, m, s.Revision)
 	}
 	if err == nil {
 		err = a.checkNotResumed(source.chain, m)

@@ -67,7 +67,7 @@ func (s *Shipper) keyspaceStatus(g flotilla.GroupID) *protocol.KeyspaceBackup {
 	if m := s.node.Store().Lookup(g); m != nil && since != 0 {
 		// The backup is behind if its position is unknown, if the replica has applied more than was
 		// shipped, or if the keyspace still needs a full copy (a base).
-		if index, _ := m.Latest(); !known || index > p.Index || p.lacksBase() {
+		if index, _ := m.Latest(); !known || index > p.Index || p.isMissingBase() {
 			f.Error = s.workErrors.first(workShipping, workBases)
 			if f.Error != "" && known && index > p.Index {
 				since = s.unshippedSince(p, index, since)
@@ -254,18 +254,18 @@ func (s *Shipper) Collectors() []prometheus.Collector {
 
 // The kinds of work that can fail, as messages name them.
 const (
-	workShipping    = "uploading changes"
-	workKeyspace    = "uploading a keyspace"
-	workBases       = "uploading a full copy"
-	workCatalog     = "saving the catalog"
-	workSnapshots   = "saving a group"
-	workMaintenance = "cleaning up the bucket"
-	workAuditing    = "checking the bucket"
-	workLeftBehind  = "reading an earlier timeline"
-	workLacking     = "comparing an earlier timeline"
-	workGoneNodes   = "looking for uploads of lost nodes"
-	workFloor       = "recording which packs are sorted"
-	workDigest      = "recording which catalog is saved"
+	workShipping      = "uploading changes"
+	workKeyspace      = "uploading a keyspace"
+	workBases         = "uploading a full copy"
+	workCatalog       = "saving the catalog"
+	workSnapshots     = "saving a group"
+	workMaintenance   = "cleaning up the bucket"
+	workAuditing      = "checking the bucket"
+	workLeftBehind    = "reading an earlier timeline"
+	workMissingWrites = "comparing an earlier timeline"
+	workGoneNodes     = "looking for uploads of lost nodes"
+	workSortedUpTo    = "recording which packs are sorted"
+	workDigest        = "recording which catalog is saved"
 )
 
 // allWork lists the kinds of work. If several fail, Findings reports the first in this order.
@@ -278,9 +278,9 @@ var allWork = []string{
 	workMaintenance,
 	workAuditing,
 	workLeftBehind,
-	workLacking,
+	workMissingWrites,
 	workGoneNodes,
-	workFloor,
+	workSortedUpTo,
 	workDigest,
 }
 

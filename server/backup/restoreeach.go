@@ -319,9 +319,9 @@ func (s *Shipper) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor
 	}
 	defer target.close()
 
-	// A life is one history of the cluster in the bucket. Read from the one that has the copy.
-	life, _ := records.ParseID(copies[id].Life)
-	r := readerOf(target.bucket, life)
+	// A timeline is one history of the cluster in the bucket. Read from the one that has the copy.
+	timeline, _ := records.ParseID(copies[id].Timeline)
+	r := readerOf(target.bucket, timeline)
 	if len(q.FileKey) > 0 {
 		r.identities = []age.Identity{age.NewInjectedFileKeyIdentity(q.FileKey)}
 	}

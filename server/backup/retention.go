@@ -59,8 +59,8 @@ func applyRetentionOnce(
 		pass.visit(ctx, history)
 		return nil
 	}
-	for _, folder := range []string{records.KeyspacesFolder(t.lifeID, ""), records.GroupsFolder(t.lifeID)} {
-		if err := eachHistory(ctx, t.bucket, t.lifeID, folder, visit); err != nil {
+	for _, folder := range []string{records.KeyspacesFolder(t.timelineID, ""), records.GroupsFolder(t.timelineID)} {
+		if err := eachHistory(ctx, t.bucket, t.timelineID, folder, visit); err != nil {
 			return pass.nextExpiry, err
 		}
 	}
@@ -162,7 +162,7 @@ func (history *keyspaceHistory) safelyExpired(
 	}
 
 	oldestKept := bases[expiredBases].object
-	r := &Reader{bucket: retryingBucket{t.bucket}, lifeID: t.lifeID}
+	r := &Reader{bucket: retryingBucket{t.bucket}, timelineID: t.timelineID}
 	var bad []records.LocatedSection
 	sections, err := r.indexOf(ctx, oldestKept)
 	if err == nil {

@@ -109,7 +109,7 @@ func (p *plan) catalogOnly(ctx context.Context) *saved.Cluster {
 	state := p.catalog.state
 	return &saved.Cluster{
 		ID:      p.Cluster(),
-		Name:    p.life.name(ctx, p.bucket),
+		Name:    p.timeline.name(ctx, p.bucket),
 		Catalog: p.catalog.View,
 		Epoch:   max(p.catalog.Epoch, epoch.Epoch(state.Epoch)),
 		Groups: map[wire.GroupID]*saved.Group{wire.MetadataGroup: {

@@ -11,12 +11,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A keyspace's row in the catalog has its last access, and its place among the keyspaces of its
+// A keyspace's row in the catalog has its last access, and its location among the keyspaces of its
 // name (catalog.Tenure). A restore needs that as much as the data. So the backup counts as lagging
 // for a keyspace that is about to go, until a saved catalog has its row.
 
-// lacksCatalog describes what the backup lacks meanwhile, for keyspaces.BackupLag.
-const lacksCatalog = "the last changes of the catalog"
+// isMissingCatalog describes what the backup lacks meanwhile, for keyspaces.BackupLag.
+const isMissingCatalog = "the last changes of the catalog"
 
 // catalogPoll is the first pause of a node that is asked for a row, and waits for its upload.
 const catalogPoll = 2 * time.Millisecond
@@ -38,9 +38,9 @@ type savedRowReply struct {
 	Failing bool
 }
 
-// lacksRow reports whether the backup may lack a catalog that it needs before keyspace id goes, and
-// whether the uploads of that catalog fail.
-func (s *Shipper) lacksRow(ctx context.Context, id flotilla.GroupID) (lacks, failing bool) {
+// isMissingRow reports whether the backup may lack a catalog that it needs before keyspace id goes,
+// and whether the uploads of that catalog fail.
+func (s *Shipper) isMissingRow(ctx context.Context, id flotilla.GroupID) (lacks, failing bool) {
 	ctx, cancel := context.WithTimeout(ctx, 2*shipNowTimeout)
 	defer cancel()
 

@@ -48,21 +48,21 @@ func isSealed(parts []bucket.Object, seals []records.Seal, stamps *storage.Stamp
 // rolled back to earlier versions of its objects. So the time of the part that was stored last is
 // also noted outside that folder, before the packs or parts that it replaces are deleted.
 
-func noteLastPart(ctx context.Context, b bucket.Bucket, life wire.ClusterID, key string) error {
+func noteLastPart(ctx context.Context, b bucket.Bucket, timeline wire.ClusterID, key string) error {
 	at, _ := records.PackTime(key)
-	return putNamed(ctx, b, records.LastPartKey(life), records.EncodeLastPart(at))
+	return putNamed(ctx, b, records.LastPartKey(timeline), records.EncodeLastPart(at))
 }
 
 // readLastPart returns the time that noteLastPart has stored. It returns 0 if there is none, as in
 // a backup of version 0.6, or if it cannot be read.
 func (r *Reader) readLastPart(ctx context.Context) int64 {
-	text, _ := r.fetch(ctx, records.LastPartKey(r.lifeID), 0, records.LastPartDigits)
+	text, _ := r.fetch(ctx, records.LastPartKey(r.timelineID), 0, records.LastPartDigits)
 	return records.DecodeLastPart(text)
 }
 
-// lacksLastPart reports whether all parts are older than the one that was stored at the time last.
-// A later part covers that one, as the rules of the inventory demand.
-func lacksLastPart(parts []bucket.Object, last int64) bool {
+// isMissingLastPart reports whether all parts are older than the one that was stored at the time
+// last. A later part covers that one, as the rules of the inventory demand.
+func isMissingLastPart(parts []bucket.Object, last int64) bool {
 	return !slices.ContainsFunc(parts, func(part bucket.Object) bool {
 		at, _ := records.PackTime(part.Key)
 		return at >= last
@@ -75,8 +75,8 @@ func lacksLastPart(parts []bucket.Object, last int64) bool {
 // audit.
 func (r *Reader) sealAfterLoss(ctx context.Context, key string) (records.Seal, error) {
 	last := r.readLastPart(ctx)
-	parts, err := listInventory(ctx, r.bucket, r.lifeID)
-	if err != nil || len(parts) == 0 || !lacksLastPart(parts, last) {
+	parts, err := listInventory(ctx, r.bucket, r.timelineID)
+	if err != nil || len(parts) == 0 || !isMissingLastPart(parts, last) {
 		return records.Seal{}, err
 	}
 	return records.Seal{Part: path.Base(key)}, nil
@@ -121,7 +121,7 @@ func (s *Shipper) checkSealAfterStart(view *catalog.View) {
 	defer cancel()
 	var v *inventory
 	err = s.guard.Do(guard.NoGroup, workAuditing, func() (err error) {
-		v, err = readerOf(t.bucket, t.lifeID).readInventory(ctx)
+		v, err = readerOf(t.bucket, t.timelineID).readInventory(ctx)
 		return err
 	})
 	if errors.Is(err, errInventoryUnusable) || (err == nil && !v.complete) {

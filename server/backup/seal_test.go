@@ -35,7 +35,7 @@ func uploadAll(t *testing.T, b bucket.Bucket, objects map[string][]byte) {
 }
 
 // A tool has copied the inventory, and the folders only after the next sorting. The copy is then
-// put back in the same place, so nothing but the stamps tells it from the original.
+// put back in the same location, so nothing but the stamps tells it from the original.
 func TestCopyWithAnOlderInventoryRestoresItsNewestState(t *testing.T) {
 	for name, begin := range map[string]func(*cluster) flotilla.GroupID{
 		"directory": func(c *cluster) flotilla.GroupID {
@@ -52,13 +52,13 @@ func TestCopyWithAnOlderInventoryRestoresItsNewestState(t *testing.T) {
 				g := begin(c)
 				to := c.openTarget()
 				c.sort()
-				older := downloadAll(t, to.bucket, records.InventoryFolder(to.lifeID))
+				older := downloadAll(t, to.bucket, records.InventoryFolder(to.timelineID))
 				want := c.apply(g, put("k", "later", 0))
 				c.wait(shipInterval)
 				c.sort()
 				c.expectSameEnd(true)
 
-				// The copy is laid over the original, and then takes its place.
+				// The copy is laid over the original, and then takes its location.
 				uploadAll(t, to.bucket, older)
 				c.expectSameEnd(false)
 				dropInventory(t, to)

@@ -62,13 +62,13 @@ func TestBackupGoesOnAfterARehearsedRecovery(t *testing.T) {
 		c.expect("a", Moment{}, unshipped)
 		c.writeAndExpect(g, "at another place")
 
-		// The former place has the clone's write, which the real cluster lacks.
-		c.expectLacking("a")
+		// The former location has the clone's write, which the real cluster lacks.
+		c.expectMissingWrites("a")
 		c.retry(func(ctx context.Context, s *Shipper) error {
-			_, err := s.handleSettleLacking(ctx, ops.LackingRequest{})
+			_, err := s.handleSettleMissingWrites(ctx, ops.MissingWritesRequest{})
 			return err
 		})
-		c.expectLacking()
+		c.expectMissingWrites()
 	})
 }
 
@@ -124,9 +124,9 @@ func TestListAndAccessShowACatalogOfLostNodesAfterARestore(t *testing.T) {
 	for name, tc := range map[string]struct {
 		// uploads stands for uploads that are under way when the survivors store their markers.
 		// Without it, the lost nodes find those and stop, which is the control.
-		uploads  bool
-		lives    int
-		wantOpen map[string]bool
+		uploads   bool
+		timelines int
+		wantOpen  map[string]bool
 	}{
 		"the lost nodes upload": {true, 2, map[string]bool{"a": true, "stray": false}},
 		"they are shut out":     {false, 1, map[string]bool{"a": false}},
@@ -150,8 +150,8 @@ func TestListAndAccessShowACatalogOfLostNodesAfterARestore(t *testing.T) {
 				lost.killAll()
 				c.killAll()
 
-				lives := c.lives(tc.lives)
-				c.source.Life = lives[0].ID
+				timelines := c.timelines(tc.timelines)
+				c.source.Timeline = timelines[0].ID
 				restored := c.restoreCluster(at)
 				defer restored.killAll()
 				if got := restored.listWithAccess(); !maps.Equal(got, tc.wantOpen) {

@@ -110,19 +110,19 @@ type Shipper struct {
 	//   - lacking tracks their writes that the cluster lacks.
 	//   - comparisons and past serve searches in the backup.
 	//   - deletions has the deleted keyspaces that wait long for their last upload.
-	jobs         jobs
-	workErrors   workErrors
-	rewrites     failedRewrites
-	forkDetector forkDetector
-	shutOut      shutOutCheck
-	gone         goneNodes
-	heartbeats   heartbeats
-	audits       audits
-	leftBehind   leftBehind
-	lacking      lackingWatch
-	comparisons  comparisons
-	past         *pastSearch
-	deletions    waitingDeletions
+	jobs          jobs
+	workErrors    workErrors
+	rewrites      failedRewrites
+	forkDetector  forkDetector
+	shutOut       shutOutCheck
+	gone          goneNodes
+	heartbeats    heartbeats
+	audits        audits
+	leftBehind    leftBehind
+	missingWrites missingWritesWatch
+	comparisons   comparisons
+	past          *pastSearch
+	deletions     waitingDeletions
 
 	ctx           context.Context
 	cancel        context.CancelFunc
@@ -134,8 +134,9 @@ type Shipper struct {
 // target is the destination of a backup: its settings, with the bucket opened and the keys parsed.
 type target struct {
 	settings catalog.Backup
-	// lifeID names the folder in the bucket. The folder holds one life (history) of the cluster.
-	lifeID     wire.ClusterID
+	// timelineID names the folder in the bucket. The folder holds one timeline (history) of the
+	// cluster.
+	timelineID wire.ClusterID
 	cluster    wire.ClusterID
 	bucket     bucket.Bucket
 	recipients []age.Recipient
@@ -143,8 +144,8 @@ type target struct {
 	// object, which records that the folder has a later history than the cluster's disks.
 	audits     *audits
 	forkMarked bool
-	// registered says that the bucket has the record which names this life as the latest, or needs
-	// none (see ensureRegistered).
+	// registered says that the bucket has the record which names this timeline as the latest, or
+	// needs none (see ensureRegistered).
 	registered bool
 	// announced is the floor's Announced that was read after the last upload of a pack.
 	announced int64
@@ -156,7 +157,7 @@ type target struct {
 func (t *target) keep() time.Duration { return time.Duration(t.settings.KeepSeconds) * time.Second }
 
 func (t *target) writer() records.ObjectWriter {
-	return records.ObjectWriter{Recipients: t.recipients, Index: records.Index{Cluster: t.lifeID}}
+	return records.ObjectWriter{Recipients: t.recipients, Index: records.Index{Cluster: t.timelineID}}
 }
 
 // Start returns a running Shipper for node. dir is the node's data directory, and log may be nil.
@@ -178,7 +179,7 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	s.tracker.reset(0)
 	s.namingTimes = map[flotilla.GroupID]int64{}
 	s.shutOut.turn = make(chan struct{}, 1)
-	s.lacking.turn = make(chan struct{}, 1)
+	s.missingWrites.turn = make(chan struct{}, 1)
 	s.roundRequests = make(chan func(), 1)
 	s.audits.results = map[flotilla.GroupID]auditResult{}
 	s.seriesAtStart = s.syncSeries()
@@ -200,27 +201,27 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	clockService.Serve(s.host, s.serveClock)
 	probeService.Serve(s.host, s.serveProbe)
 	leadersService.Serve(s.host, s.serveLeaders)
-	lackingService.Serve(s.host, s.serveLacking)
+	missingWritesService.Serve(s.host, s.serveMissingWrites)
 	tellBeatService.Serve(s.host, s.serveTellBeat)
 	askBeatService.Serve(s.host, s.serveAskBeat)
 	askEarlierBeatService.Serve(s.host, s.serveAskEarlierBeat)
 	node.SetShipper(keyspaceObserver{s})
 	node.SetBackupFigures(s.keyspaceStatus)
 	s.tasks.Go(s.run)
-	s.startAtFloor(s.runHeartbeat)
+	s.startAtSortedUpTo(s.runHeartbeat)
 	s.tasks.Go(func() { s.guard.Keep(s.ctx, panicLabel, s.watchCatalog) })
-	s.startAtFloor(s.runMaintenance)
-	s.startAtFloor(s.watchLacking)
-	s.startAtFloor(s.visitFormerPlaces)
-	s.startAtFloor(s.finishDeletions)
+	s.startAtSortedUpTo(s.runMaintenance)
+	s.startAtSortedUpTo(s.watchMissingWrites)
+	s.startAtSortedUpTo(s.visitFormerLocations)
+	s.startAtSortedUpTo(s.finishDeletions)
 	return s
 }
 
-// startAtFloor runs a loop that writes to the backup or deletes something, once the cluster has an
-// upgrade level at which this version serves.
-func (s *Shipper) startAtFloor(loop func()) {
+// startAtSortedUpTo runs a loop that writes to the backup or deletes something, once the cluster
+// has an upgrade level at which this version serves.
+func (s *Shipper) startAtSortedUpTo(loop func()) {
 	s.tasks.Go(func() {
-		if inside.Host(s.host).WaitFloor(s.ctx) == nil {
+		if inside.Host(s.host).WaitMinLevel(s.ctx) == nil {
 			s.guard.Keep(s.ctx, panicLabel, loop)
 		}
 	})

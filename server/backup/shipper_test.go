@@ -265,7 +265,7 @@ func TestConfigureRefuses(t *testing.T) {
 }
 
 // Until its first base, the backup has nothing of a keyspace. The one that had the name before must
-// not be restored in its place.
+// not be restored in its location.
 func TestPredecessorIsNotRestoredBeforeTheFirstBase(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")

@@ -46,7 +46,7 @@ type checkedBucket struct {
 	check func(context.Context) error
 }
 
-// openChecked is open for the work that changes the folder of the present life.
+// openChecked is open for the work that changes the folder of the present timeline.
 func (s *Shipper) openChecked(b catalog.Backup) (*target, error) {
 	t, err := s.open(b)
 	if err != nil {

@@ -26,7 +26,7 @@ func (r *Reader) eachSnapshotHistory(
 	visit func(*keyspaceHistory) error,
 ) error {
 	if need == wholeHistory {
-		return eachHistory(ctx, r.bucket, r.lifeID, folder, visit)
+		return eachHistory(ctx, r.bucket, r.timelineID, folder, visit)
 	}
 	pieces, isShort := r.listFolderIfShort(ctx, folder)
 	if !isShort {
@@ -35,7 +35,7 @@ func (r *Reader) eachSnapshotHistory(
 		if err != nil {
 			return err
 		} else if len(pieces) == 0 {
-			return eachHistory(ctx, r.bucket, r.lifeID, folder, visit)
+			return eachHistory(ctx, r.bucket, r.timelineID, folder, visit)
 		}
 		r.usedInventory = true
 	}
@@ -63,8 +63,8 @@ func (r *Reader) snapshotsByInventory(ctx context.Context, folder string) (piece
 		return nil, err
 	}
 	for id := range v.entries {
-		if id.Name == "" && strings.HasPrefix(records.SnapshotsFolder(r.lifeID, id.Group), folder) {
-			pieces = append(pieces, v.pieces(r.lifeID, id)...)
+		if id.Name == "" && strings.HasPrefix(records.SnapshotsFolder(r.timelineID, id.Group), folder) {
+			pieces = append(pieces, v.pieces(r.timelineID, id)...)
 		}
 	}
 	return pieces, nil
@@ -72,7 +72,7 @@ func (r *Reader) snapshotsByInventory(ctx context.Context, folder string) (piece
 
 // findSnapshots returns the snapshots that eachSnapshotHistory finds of one group, oldest first.
 func (r *Reader) findSnapshots(ctx context.Context, id wire.GroupID, need scope) (snapshots []piece, _ error) {
-	folder := records.SnapshotsFolder(r.lifeID, id)
+	folder := records.SnapshotsFolder(r.timelineID, id)
 	err := r.eachSnapshotHistory(ctx, folder, need, func(history *keyspaceHistory) error {
 		snapshots = history.ofKind(records.KindSnapshot)
 		return nil

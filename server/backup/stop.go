@@ -173,7 +173,7 @@ func (s *Shipper) serveLastWrites(
 		err = s.confirmStored(ctx, at)
 	}
 	reply.IsShipped = err == nil
-	reply.Failing = reply.Failing || (err != nil && err != errLookPending && err != errPlaceLacks)
+	reply.Failing = reply.Failing || (err != nil && err != errLookPending && err != errMissingAtLocation)
 	return reply, nil
 }
 

@@ -87,7 +87,7 @@ func (a *account) tenantOf(row *savedRow) uint64 {
 	return row.TenantID(a.Cluster())
 }
 
-// laterWithoutData returns the last deleted keyspace that has had name after the holder last, and
+// laterWithoutData returns the last deleted keyspace that has had name after the owner last, and
 // has no history. Its row is zero if there is none.
 func (a *account) laterWithoutData(ctx context.Context, name string, last *savedRow) (savedRow, error) {
 	stored := a.byID()

@@ -12,7 +12,8 @@ import (
 
 // From upgrade level 9 on, the command that takes a name away notes a catalog.Tenure in the
 // keyspace's row, and that row stays until a catalog with it is saved. So whatever a reader needs
-// to know of a former holder is in one place: the last saved row of its group. This file finds it.
+// to know of a former owner is in one location: the last saved row of its group. This file finds
+// it.
 //
 // Only a forced deletion leaves no tenure. Its last row is that of the live keyspace.
 
@@ -38,7 +39,7 @@ func (a *account) hasTenures() bool {
 // usableCatalogs returns the catalogs up to a.newest.
 func (a *account) usableCatalogs() []piece { return a.catalogs[:len(a.catalogs)-len(a.skipped)] }
 
-// lastRow returns the last saved row of a holder. a.newest must be set.
+// lastRow returns the last saved row of a owner. a.newest must be set.
 func (a *account) lastRow(ctx context.Context, id records.HistoryID) (row savedRow, err error) {
 	isGone := func(c savedCatalog) bool {
 		g, _ := c.FindGroup(id.Group)
@@ -61,9 +62,9 @@ func (a *account) lastRow(ctx context.Context, id records.HistoryID) (row savedR
 	return row, nil
 }
 
-// rank orders the holders of a name. It is 0 for one that has lost the name below upgrade level 9.
+// rank orders the owners of a name. It is 0 for one that has lost the name below upgrade level 9.
 //
-// A tenure's Order is a version of the topology. Without one, the holder has lost the name after
+// A tenure's Order is a version of the topology. Without one, the owner has lost the name after
 // its last catalog, and so after any tenure that had ended there, and before any other. Doubling
 // the versions leaves room for that.
 func (r *savedRow) rank() uint64 {

@@ -80,7 +80,7 @@ func TestDeletionSavesAWithdrawalOfTrust(t *testing.T) {
 	}
 }
 
-func TestDeletedKeyspaceTakesItsPolicyToANewPlace(t *testing.T) {
+func TestDeletedKeyspaceTakesItsPolicyToANewLocation(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g, _ := c.writeInOutage()
 		ca := c.trust("a")
@@ -156,7 +156,7 @@ func TestEveryBackupGetsAKeptKeyspace(t *testing.T) {
 	})
 }
 
-func TestRestoreRefusesAHolderWhoseNextOneItLacks(t *testing.T) {
+func TestRestoreRefusesAOwnerWhoseNextOneItLacks(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		kept := c.createBackedUp("a")
 		last := c.apply(kept, put("k", "kept", 0))
@@ -273,8 +273,8 @@ func TestRestoreOfOneGroupDoesNotWaitForAnother(t *testing.T) {
 	})
 }
 
-// holdersAgainstTheClocks returns the order of the holders of "a" after their times were reversed.
-func (c *cluster) holdersAgainstTheClocks() (got []flotilla.GroupID) {
+// ownersAgainstTheClocks returns the order of the owners of "a" after their times were reversed.
+func (c *cluster) ownersAgainstTheClocks() (got []flotilla.GroupID) {
 	c.t.Helper()
 	a, err := c.reader().readAccount(c.t.Context(), question{names: []string{"a"}})
 	check(c.t, err)
@@ -283,7 +283,7 @@ func (c *cluster) holdersAgainstTheClocks() (got []flotilla.GroupID) {
 			history.pieces[p].First -= int64(i) * dayMillis
 		}
 	}
-	check(c.t, a.sortByHolder(c.t.Context(), a.histories))
+	check(c.t, a.sortByOwner(c.t.Context(), a.histories))
 	for _, history := range a.histories {
 		got = append(got, history.id().Group)
 	}
@@ -291,7 +291,7 @@ func (c *cluster) holdersAgainstTheClocks() (got []flotilla.GroupID) {
 }
 
 // All three lose the name between two saved catalogs, and their times say the opposite.
-func TestTenuresOrderHoldersAgainstTheClocks(t *testing.T) {
+func TestTenuresOrderOwnersAgainstTheClocks(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		first, _ := c.writeInOutage()
 		c.setAside("a")
@@ -301,7 +301,7 @@ func TestTenuresOrderHoldersAgainstTheClocks(t *testing.T) {
 		c.setBucketUp(true)
 		c.wait(4 * shipInterval)
 
-		got := c.holdersAgainstTheClocks()
+		got := c.ownersAgainstTheClocks()
 		if want := []flotilla.GroupID{first, second, third}; !slices.Equal(got, want) {
 			t.Errorf("the holders are %v, want %v", got, want)
 		}
@@ -368,7 +368,7 @@ func TestNamesakesRememberAPurgedTenant(t *testing.T) {
 }
 
 // Below level 10 a reservation knows no tenant, so the backup must tell who was the last.
-func TestAPurgeMakesNoEarlierTenantTheLastHolder(t *testing.T) {
+func TestAPurgeMakesNoEarlierTenantTheLastOwner(t *testing.T) {
 	simulateAt(t, level.Version09, 1, func(t *testing.T, c *cluster) {
 		first := c.createBackedUp("a")
 		c.delete("a")
@@ -442,8 +442,8 @@ func TestVerifyLatestChecksAKeptKeyspaceThatRuns(t *testing.T) {
 
 		c.sort()
 		check(t, os.RemoveAll(c.files(fmt.Sprint("keyspaces/a/", kept))[0]))
-		lacksBase := func(v Verdict) bool { return strings.Contains(fmt.Sprint(v.Err), "has no base snapshot") }
-		if got := c.latestVerdicts(kept); !slices.ContainsFunc(got, lacksBase) {
+		isMissingBase := func(v Verdict) bool { return strings.Contains(fmt.Sprint(v.Err), "has no base snapshot") }
+		if got := c.latestVerdicts(kept); !slices.ContainsFunc(got, isMissingBase) {
 			t.Errorf("without its objects, the verdicts are %+v", got)
 		}
 	})

@@ -90,7 +90,7 @@ type backlog struct {
 	// valid if hasPendingBase is set. The log after that index must be kept meanwhile.
 	pendingBase    flotilla.Index
 	hasPendingBase bool
-	// askedAt is when the leader last asked this replica to ship in its place.
+	// askedAt is when the leader last asked this replica to ship in its location.
 	askedAt int64
 }
 
@@ -249,7 +249,7 @@ func (b *backlog) dropShipped(p position) {
 	if len(b.appliedPoints) > 0 {
 		b.since = b.appliedPoints[0].first
 	}
-	b.caughtUp = len(b.appliedPoints) == 0 && !p.lacksBase()
+	b.caughtUp = len(b.appliedPoints) == 0 && !p.isMissingBase()
 }
 
 // positionAndPoints returns the position and the applied points of a group.

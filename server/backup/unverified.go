@@ -139,7 +139,7 @@ func (s *Shipper) judgePiece(ctx context.Context, t *target, pending unverifiedP
 // A revert may give another command the same index and term. But a leader has every committed
 // entry, so one that is older than this node's start was in its log by then. The exception is a
 // leader that was still catching up at its start, when no node remembers the snapshot either. That
-// only begins a life needlessly.
+// only begins a timeline needlessly.
 func (s *Shipper) judgeSnapshot(end records.Extent, stored *storedEnds) pieceVerdict {
 	theirs, err := stored.commandAt(end)
 	if err != nil {
@@ -312,7 +312,7 @@ func (e *storedEnds) commandAt(end records.Extent) (storedCommand, error) {
 	ctx, cancel := e.shipper.whileFollowed(e.ctx, e.target.settings)
 	defer cancel()
 	if e.reader == nil {
-		e.reader, e.pieces = readerOf(e.target.bucket, e.target.lifeID), map[records.Extent]piece{}
+		e.reader, e.pieces = readerOf(e.target.bucket, e.target.timelineID), map[records.Extent]piece{}
 		defer e.target.comparisons.share(e.reader)()
 		e.err = e.reader.eachGroup(ctx, newestState, func(history *keyspaceHistory) error {
 			furthest := history.findEnd().last.To

@@ -34,7 +34,7 @@ type uploads struct {
 }
 
 func (r *Reader) readUploads(ctx context.Context) (u uploads, err error) {
-	u.marks, u.markKeys, u.unreadMarks = readWatermarks(ctx, r.bucket, r.lifeID)
+	u.marks, u.markKeys, u.unreadMarks = readWatermarks(ctx, r.bucket, r.timelineID)
 	if u.unreadMarks != nil {
 		u.marks = watermarks{}
 	}
@@ -79,8 +79,8 @@ func (v *inventory) hasCatalog() bool {
 }
 
 // newestSnapshot returns the newest snapshot that v lists of a group, or the zero piece.
-func (v *inventory) newestSnapshot(life wire.ClusterID, id wire.GroupID) piece {
-	history := keyspaceHistory{v.pieces(life, records.HistoryID{Group: id})}
+func (v *inventory) newestSnapshot(timeline wire.ClusterID, id wire.GroupID) piece {
+	history := keyspaceHistory{v.pieces(timeline, records.HistoryID{Group: id})}
 	return lastPiece(history.ofKind(records.KindSnapshot))
 }
 
@@ -98,7 +98,7 @@ func lastPiece(pieces []piece) piece {
 func (a *account) withLost(ctx context.Context, id wire.GroupID, snapshots []piece) []piece {
 	snapshots = slices.Clone(snapshots)
 	newest := lastPiece(snapshots)
-	if recorded := a.recorded.newestSnapshot(a.lifeID, id); recorded.To > newest.To {
+	if recorded := a.recorded.newestSnapshot(a.timelineID, id); recorded.To > newest.To {
 		return append(snapshots, a.lostSnapshot(recorded.Extent))
 	}
 
@@ -124,7 +124,7 @@ func (a *account) withLost(ctx context.Context, id wire.GroupID, snapshots []pie
 // lostSnapshot returns the piece for a lost snapshot. Its error names the folder, because a
 // watermark does not give the key.
 func (r *Reader) lostSnapshot(e records.Extent) piece {
-	cause := &ObjectError{records.SnapshotsFolder(r.lifeID, e.Group), errSnapshotLost}
+	cause := &ObjectError{records.SnapshotsFolder(r.timelineID, e.Group), errSnapshotLost}
 	return piece{Extent: e, unusable: &pieceError{error: cause}}
 }
 
@@ -171,7 +171,7 @@ func (run *auditRun) rememberLost(ctx context.Context, r *Reader, next, recorded
 	expiry := r.newExpiryCheck(run.view)
 	for id := range recorded.entries {
 		end, isListed := run.ends[id]
-		history := &keyspaceHistory{recorded.pieces(r.lifeID, id)}
+		history := &keyspaceHistory{recorded.pieces(r.timelineID, id)}
 		if end.isZero() {
 			if expired, err := expiry.hasExpired(ctx, history); err != nil {
 				return err
@@ -210,7 +210,7 @@ func (run *auditRun) dropPurged(ctx context.Context, r *Reader, view *catalog.Vi
 		if id.Name == "" || recorded.entries[id] != nil || !isDeleted(view, id.Group) {
 			continue
 		}
-		left, err := r.listPieces(ctx, []string{id.Folder(r.lifeID)})
+		left, err := r.listPieces(ctx, []string{id.Folder(r.timelineID)})
 		if err != nil {
 			return err
 		}

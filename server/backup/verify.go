@@ -361,7 +361,7 @@ func (x *verification) historiesToVerify(a *account, name string) []*keyspaceHis
 		return histories
 	}
 	last := histories[len(histories)-1]
-	wantsLast := x.name != "" || a.newest.View == nil || standingOf(a.newest.View, last.id()) != formerHolder
+	wantsLast := x.name != "" || a.newest.View == nil || ownershipOf(a.newest.View, last.id()) != formerOwner
 	var wanted []*keyspaceHistory
 	for _, history := range histories {
 		if x.isRunning(a, history.id()) || (history == last && wantsLast) {

@@ -62,7 +62,7 @@ func (r *Reader) KeepsVersions(ctx context.Context) (bool, error) {
 	if !canKeep {
 		return false, nil
 	}
-	return versioner.KeepsVersions(ctx, records.ProbeKey(r.lifeID))
+	return versioner.KeepsVersions(ctx, records.ProbeKey(r.timelineID))
 }
 
 // OldVersions looks for noncurrent versions with data of the keyspaces that q selects. An error
@@ -74,18 +74,18 @@ func (r *Reader) OldVersions(ctx context.Context, q VersionQuery) (OldVersions, 
 	if !canKeep {
 		return OldVersions{}, nil
 	}
-	s := versionSearch{VersionQuery: q, bucket: versioner, life: r.lifeID}
+	s := versionSearch{VersionQuery: q, bucket: versioner, timeline: r.timelineID}
 	err := s.searchFolders(ctx)
 	// The packs are costly to search, and have become noncurrent no later than the purge.
 	if err == nil && len(s.folders) == 0 {
 		err = s.searchPacks(ctx)
 	}
-	switch packs := records.PacksFolder(r.lifeID); {
+	switch packs := records.PacksFolder(r.timelineID); {
 	case len(s.folders) > 0:
 		s.note(packs, storage.Version{}) // All changes have passed through packs.
 		err = nil
 	case err != nil:
-		s.folders = []string{r.Life() + "/"}
+		s.folders = []string{r.Timeline() + "/"}
 	default:
 		return OldVersions{}, nil
 	}
@@ -101,11 +101,11 @@ func (r *Reader) OldVersions(ctx context.Context, q VersionQuery) (OldVersions, 
 // versionSearch is one call of OldVersions. The last three fields describe what it has found.
 type versionSearch struct {
 	VersionQuery
-	bucket  storage.Versioner
-	life    wire.ClusterID
-	folders []string
-	since   time.Time
-	unread  error
+	bucket   storage.Versioner
+	timeline wire.ClusterID
+	folders  []string
+	since    time.Time
+	unread   error
 }
 
 func (s *versionSearch) note(folder string, v storage.Version) {
@@ -124,12 +124,12 @@ func (s *versionSearch) hasData(e records.Extent) bool {
 
 func (s *versionSearch) searchFolders(ctx context.Context) error {
 	for _, name := range s.Names {
-		for v, err := range s.bucket.NoncurrentVersions(ctx, records.KeyspacesFolder(s.life, name)) {
+		for v, err := range s.bucket.NoncurrentVersions(ctx, records.KeyspacesFolder(s.timeline, name)) {
 			if err != nil {
 				return fmt.Errorf("list them: %w", err)
 			}
-			if e, ok := records.ParseKey(s.life, v.Key); ok && s.hasData(e) {
-				s.note(records.HistoryID{Name: e.Name, Group: e.Group}.Folder(s.life), v)
+			if e, ok := records.ParseKey(s.timeline, v.Key); ok && s.hasData(e) {
+				s.note(records.HistoryID{Name: e.Name, Group: e.Group}.Folder(s.timeline), v)
 			}
 		}
 	}
@@ -163,7 +163,7 @@ func (s *versionSearch) searchPacks(ctx context.Context) error {
 			// New noncurrent packs appear all the time. If those counted without the right to read
 			// versions, no purge would ever be complete.
 			if hasData[i] || (faults[i] != nil && !s.isLater(v, 0)) {
-				s.note(records.PacksFolder(s.life), v)
+				s.note(records.PacksFolder(s.timeline), v)
 				s.unread = cmp.Or(s.unread, faults[i])
 			}
 		}
@@ -179,7 +179,7 @@ func (s *versionSearch) searchPacks(ctx context.Context) error {
 
 // listOldPacks returns the noncurrent packs that are old enough to have the data, oldest first.
 func (s *versionSearch) listOldPacks(ctx context.Context) (packs []storage.Version, _ error) {
-	for v, err := range s.bucket.NoncurrentVersions(ctx, records.PacksFolder(s.life)) {
+	for v, err := range s.bucket.NoncurrentVersions(ctx, records.PacksFolder(s.timeline)) {
 		switch _, isPack := records.PackTime(v.Key); {
 		case err != nil:
 			return nil, fmt.Errorf("list them: %w", err)
@@ -203,7 +203,7 @@ func (s *versionSearch) isLater(v storage.Version, margin time.Duration) bool {
 }
 
 func (s *versionSearch) packHasData(ctx context.Context, v storage.Version) (bool, error) {
-	sections, err := records.ReadIndex(s.life, v.Size, func(offset, length int64) ([]byte, error) {
+	sections, err := records.ReadIndex(s.timeline, v.Size, func(offset, length int64) ([]byte, error) {
 		return s.bucket.ReadVersion(ctx, v, offset, length)
 	})
 	return slices.ContainsFunc(sections, func(at records.LocatedSection) bool { return s.hasData(at.Extent) }), err

@@ -87,7 +87,7 @@ func TestOldVersionsAreFoundUntilTheyExpire(t *testing.T) {
 		}
 		expire := func(folder string) {
 			versioner := withoutRetries(r.bucket).(storage.Versioner)
-			for v, err := range versioner.NoncurrentVersions(t.Context(), r.Life()+folder) {
+			for v, err := range versioner.NoncurrentVersions(t.Context(), r.Timeline()+folder) {
 				check(t, err)
 				server.send("DELETE", "/prefix/"+v.Key+"?versionId="+url.QueryEscape(v.ID), "")
 			}

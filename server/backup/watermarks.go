@@ -50,10 +50,10 @@ func withoutFutureTimes(mark records.Watermark, now int64) records.Watermark {
 func readWatermarks(
 	ctx context.Context,
 	b bucket.Bucket,
-	life wire.ClusterID,
+	timeline wire.ClusterID,
 ) (sum watermarks, keys []string, _ error) {
 	sum = watermarks{}
-	err := eachWatermarkObject(ctx, b, life, func(key string, marks []records.Watermark) error {
+	err := eachWatermarkObject(ctx, b, timeline, func(key string, marks []records.Watermark) error {
 		keys = append(keys, key)
 		for _, mark := range marks {
 			sum.add(withoutFutureTimes(mark, time.Now().UnixMilli()))
@@ -71,12 +71,12 @@ func readWatermarks(
 func eachWatermarkObject(
 	ctx context.Context,
 	b bucket.Bucket,
-	life wire.ClusterID,
+	timeline wire.ClusterID,
 	visit func(key string, marks []records.Watermark) error,
 ) error {
-	for o, err := range b.List(ctx, records.WatermarksFolder(life)) {
+	for o, err := range b.List(ctx, records.WatermarksFolder(timeline)) {
 		if err != nil {
-			return fmt.Errorf("list %s: %w", records.WatermarksFolder(life), err)
+			return fmt.Errorf("list %s: %w", records.WatermarksFolder(timeline), err)
 		}
 		// Skip objects that the backup has not written. Its own have a name that records.PackTime
 		// can parse (see records.WatermarksKey).
@@ -89,7 +89,7 @@ func eachWatermarkObject(
 		if sha256.Size < o.Size && o.Size <= records.MaxIndexBytes {
 			content, err := fetch(ctx, b, o.Key, 0, o.Size)
 			if err == nil {
-				marks = records.DecodeWatermarks(content, life)
+				marks = records.DecodeWatermarks(content, timeline)
 			} else if !errors.Is(err, bucket.ErrMissing) && !errors.Is(err, storage.ErrArchived) {
 				return fmt.Errorf("read %s: %w", o.Key, err)
 			}
@@ -103,24 +103,24 @@ func eachWatermarkObject(
 
 // putWatermarks stores marks as a new object.
 func (s *Shipper) putWatermarks(ctx context.Context, t *target, marks watermarks) error {
-	content := records.EncodeWatermarks(slices.Collect(maps.Values(marks)), t.lifeID)
-	return t.bucket.Put(ctx, records.WatermarksKey(t.lifeID, s.host.NodeID(), time.Now()), bytes.NewReader(content))
+	content := records.EncodeWatermarks(slices.Collect(maps.Values(marks)), t.timelineID)
+	return t.bucket.Put(ctx, records.WatermarksKey(t.timelineID, s.host.NodeID(), time.Now()), bytes.NewReader(content))
 }
 
 // dropFromWatermarks removes the watermarks of the groups ids, which are being purged. A recovery
 // whose survivors have missed the deletion would otherwise wait for objects that seem lost.
 //
 // Each object is replaced by one with the same time in its name, because that time says how long
-// the life was written to.
+// the timeline was written to.
 func (r *Reader) dropFromWatermarks(ctx context.Context, ids []wire.GroupID) error {
-	return eachWatermarkObject(ctx, r.bucket, r.lifeID, func(key string, marks []records.Watermark) error {
+	return eachWatermarkObject(ctx, r.bucket, r.timelineID, func(key string, marks []records.Watermark) error {
 		isPurged := func(mark records.Watermark) bool { return slices.Contains(ids, mark.Group) }
 		if !slices.ContainsFunc(marks, isPurged) {
 			return nil
 		}
 		// An object that has no watermark left stays too, for the sake of that time.
 		replacement := records.WithNewSuffix(key)
-		content := records.EncodeWatermarks(slices.DeleteFunc(marks, isPurged), r.lifeID)
+		content := records.EncodeWatermarks(slices.DeleteFunc(marks, isPurged), r.timelineID)
 		err := r.bucket.Put(ctx, replacement, bytes.NewReader(content))
 		if err == nil {
 			err = r.checkOwner(replacement)
@@ -138,7 +138,7 @@ func (r *Reader) dropFromWatermarks(ctx context.Context, ids []wire.GroupID) err
 func (s *Shipper) loadWatermarks(ctx context.Context, t *target) {
 	ctx, cancel := context.WithTimeout(ctx, shipInterval)
 	defer cancel()
-	marks, _, _ := readWatermarks(ctx, t.bucket, t.lifeID)
+	marks, _, _ := readWatermarks(ctx, t.bucket, t.timelineID)
 	for _, mark := range marks {
 		s.audits.setResult(auditResult{Group: mark.Group, Seen: mark.Seen})
 	}

@@ -45,7 +45,7 @@ func (r *Reader) listAround(ctx context.Context, known []*keyspaceHistory, m Mom
 			return nil, err
 		}
 		// chooseChain would now consult the spans of the earlier histories, which must be whole.
-		if found[i].lacksBaseFor(m) {
+		if found[i].isMissingBaseFor(m) {
 			return nil, errNoWindow
 		}
 	}
@@ -60,7 +60,7 @@ func (r *Reader) listAround(ctx context.Context, known []*keyspaceHistory, m Mom
 // addWindow returns the history together with the window of m. If there is no window, as for a
 // keyspace that is younger than m, it adds all objects of the group.
 func (r *Reader) addWindow(ctx context.Context, history *keyspaceHistory, m Moment) (*keyspaceHistory, error) {
-	folder := path.Dir(history.pieces[0].Key(r.lifeID)) + "/"
+	folder := path.Dir(history.pieces[0].Key(r.timelineID)) + "/"
 	bases, err := r.listPieces(ctx, []string{folder + records.KindNames[records.KindBase] + "-"})
 	if err != nil {
 		return nil, err

@@ -285,5 +285,5 @@ func TestALoadBalancersHostWorksAfterAColdStartWithoutGroup0(t *testing.T) {
 
 // unfinalized makes a cluster that stays at the upgrade level of the last release.
 func unfinalized(t testing.TB) testing.TB {
-	return probed{t, &probe.Node{TopLevel: level.Floor}}
+	return probed{t, &probe.Node{TopLevel: level.MinServing}}
 }

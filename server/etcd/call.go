@@ -254,7 +254,7 @@ func (c *call) serve(m *method) (err error) {
 	if c.readOnly && m.writes && !(c.conn.isStandby() && standbyMayCall(m)) {
 		return rpctypes.ErrGRPCPermissionDenied
 	}
-	if err := c.awaitFloor(m); err != nil {
+	if err := c.awaitMinLevel(m); err != nil {
 		return err
 	}
 	m, err = c.chooseKeyspaceAndMethod(m)

@@ -35,10 +35,10 @@ func (c *call) asFollower() (catalog.AddFollower, bool) {
 	g, _ := view.FindGroup(c.keyspace.id)
 	f := catalog.AddFollower{Lineage: g.LineageID(view.Identity.ClusterID)}
 	// A link that does not tell its cluster's life is recorded by its address.
-	f.Life, _ = strconv.ParseUint(metadataValue(c.ctx, source.FollowerHeader), 16, 64)
+	f.HistoryHash, _ = strconv.ParseUint(metadataValue(c.ctx, source.FollowerHeader), 16, 64)
 	f.Address, _, _ = net.SplitHostPort(c.conn.RemoteAddr().String())
 	// A copy within this cluster records its source itself.
-	return f, g.Name != "" && f.Life != view.Life()
+	return f, g.Name != "" && f.HistoryHash != view.HistoryHash()
 }
 
 // recordFollowerOfSnapshot must succeed before a snapshot is sent, or else a copy could exist of
@@ -88,10 +88,10 @@ func (c *call) settleOrphans(request []byte) (encoded, error) {
 		return nil, malformed(err)
 	}
 	left, err := retry(c, c.server.cfg.requestTimeout(), func(ctx context.Context) ([]uint64, error) {
-		return inside.Admin(c.server.host).ReleaseFollower(ctx, erased.Life, erased.Tenants)
+		return inside.Admin(c.server.host).ReleaseFollower(ctx, erased.HistoryHash, erased.Tenants)
 	})
 	if err != nil {
 		return nil, statusOf(err)
 	}
-	return encoded{ops.Orphans{Life: erased.Life, Tenants: left}.Encode()}, nil
+	return encoded{ops.Orphans{HistoryHash: erased.HistoryHash, Tenants: left}.Encode()}, nil
 }

@@ -98,8 +98,8 @@ type Server struct {
 	// stuck says that the node has heard of a newer epoch, and for some time has failed to catch up
 	// with it. Only followEpoch writes stuck.
 	stuck atomic.Bool
-	// floorWaiters counts the calls in awaitFloor.
-	floorWaiters atomic.Int32
+	// minLevelWaiters counts the calls in awaitMinLevel.
+	minLevelWaiters atomic.Int32
 	// notices holds problems with clients, which Findings reports to the operator.
 	notices notices
 	// sharedHosts has the hosts that noteSharedHosts has recorded.

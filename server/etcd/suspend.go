@@ -73,33 +73,34 @@ func (s *Server) accessDenied(k *keyspace) error {
 // checkContact returns an error if this node has been unable for too long to confirm that its
 // catalog is up to date, or if that catalog is below the floor.
 func (s *Server) checkContact() error {
-	if err := cmp.Or(inside.Host(s.host).FloorErr(), s.contact.Err()); err != nil {
+	if err := cmp.Or(inside.Host(s.host).MinLevelErr(), s.contact.Err()); err != nil {
 		return status.Error(codes.Unavailable, "flotilla: "+err.Error())
 	}
 	return nil
 }
 
-// maxFloorWaiters bounds the calls that wait in awaitFloor, where no other limit counts them yet.
-const maxFloorWaiters = 1024
+// maxMinLevelWaiters bounds the calls that wait in awaitMinLevel, where no other limit counts them
+// yet.
+const maxMinLevelWaiters = 1024
 
-// awaitFloor refuses every call but a health check while the cluster is below the upgrade level at
-// which this version serves. The rise normally follows within a moment of the node's start, and
+// awaitMinLevel refuses every call but a health check while the cluster is below the upgrade level
+// at which this version serves. The rise normally follows within a moment of the node's start, and
 // etcd's clients do not repeat a refused write. So a call waits as long as it would for a leader.
-func (c *call) awaitFloor(m *method) error {
+func (c *call) awaitMinLevel(m *method) error {
 	s := c.server
-	if !inside.Host(s.host).BelowFloor() || strings.HasPrefix(m.name, "/"+healthpb.Health_ServiceDesc.ServiceName+"/") {
+	if !inside.Host(s.host).BelowMinLevel() || strings.HasPrefix(m.name, "/"+healthpb.Health_ServiceDesc.ServiceName+"/") {
 		return nil
 	}
-	defer s.floorWaiters.Add(-1)
-	if s.floorWaiters.Add(1) <= maxFloorWaiters && !c.needsLeader {
+	defer s.minLevelWaiters.Add(-1)
+	if s.minLevelWaiters.Add(1) <= maxMinLevelWaiters && !c.needsLeader {
 		ctx, cancel := context.WithTimeout(c.ctx, s.cfg.requestTimeout())
 		defer cancel()
 		defer context.AfterFunc(s.ctx, cancel)()
-		if inside.Host(s.host).WaitFloor(ctx) == nil {
+		if inside.Host(s.host).WaitMinLevel(ctx) == nil {
 			return nil
 		}
 	}
-	if !inside.Host(s.host).BelowFloor() {
+	if !inside.Host(s.host).BelowMinLevel() {
 		return nil
 	}
 	// A new cluster only lacks its first leader, for which etcd's clients know an error.

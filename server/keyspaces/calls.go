@@ -182,7 +182,7 @@ func callLeader[Q, R any](
 // groupForPeer returns the handle with which this node acts on a peer's call. A peer of the last
 // release serves below the floor, and its requests must not fail because this node waits.
 func (n *Node) groupForPeer(id flotilla.GroupID) *flotilla.Group {
-	if inside.Host(n.host).BelowFloor() {
+	if inside.Host(n.host).BelowMinLevel() {
 		return inside.Unheld(n.host.Group(id))
 	}
 	return n.host.Group(id)

@@ -66,7 +66,7 @@ func (n *Node) retentionOf(g flotilla.GroupID) (retention.Policy, retention.Sour
 //
 // To keep history by age, it must know when each revision was current. A revision carries no time,
 // and writing times to a keyspace would keep it from sleeping. So each replica keeps a timeline,
-// which records when it has seen some of the revisions (timeline.go). These rules hold:
+// which records when it has seen some of the revisions (revisionclock.go). These rules hold:
 //
 //  1. No age is overestimated. Ages come from the monotonic clock alone, so the time for which a
 //     node is down does not count.
@@ -89,7 +89,7 @@ type compactor struct {
 
 	// mu guards the map of timelines and the timelines in it. Only the goroutine of tick changes
 	// the map, so that goroutine may read the map without mu.
-	mu        sync.Mutex
+	mu             sync.Mutex
 	revisionClocks map[flotilla.GroupID]*revisionClock
 
 	// Only the goroutine that runs tick uses the fields below.
@@ -111,9 +111,9 @@ type compaction struct {
 
 func newCompactor(n *Node, dataDir string) *compactor {
 	c := &compactor{
-		node:      n,
+		node:           n,
 		revisionClocks: map[flotilla.GroupID]*revisionClock{},
-		file:      revisionClockFile{dir: dataDir},
+		file:           revisionClockFile{dir: dataDir},
 	}
 	c.flagPolicy.Store(new(retention.Policy))
 	return c
@@ -150,8 +150,8 @@ func (c *compactor) shortestStep() time.Duration {
 	if v := c.node.host.View(); v != c.view {
 		c.view, c.minStep = v, 0
 		for g := range v.Live() {
-			// Wishes are the group's settings.
-			p, _ := retention.Stored(g.Wishes)
+			// Settings are the group's settings.
+			p, _ := retention.Stored(g.Settings)
 			c.minStep = shorterStep(c.minStep, p)
 		}
 	}

@@ -45,7 +45,7 @@ const (
 // flotilla.Admin.DeleteKeyspace. With steward.Force, it needs no quorum of the keyspace, and does
 // not wait for the backup. The warning says what the backup lacks, and is normally empty.
 func (lc *Lifecycle) Delete(ctx context.Context, name string, how steward.Removal) (warning string, _ error) {
-	id, err := lc.admin.FindNameHolder(ctx, name)
+	id, err := lc.admin.FindNameOwner(ctx, name)
 	if err == nil {
 		return lc.deleteTenant(ctx, id, name, how)
 	}
@@ -55,7 +55,7 @@ func (lc *Lifecycle) Delete(ctx context.Context, name string, how steward.Remova
 	// The lookup has failed, perhaps because group 0 did not answer. An earlier attempt may have
 	// closed the keyspace already, and the error should say so. Take the group's id from the local
 	// catalog for that.
-	if last, known := lc.admin.View().NameHolder(name); known {
+	if last, known := lc.admin.View().NameOwner(name); known {
 		return "", lc.admin.CorrectErrorIfClosed(last, err)
 	}
 	return "", err
@@ -317,7 +317,7 @@ func isDeletedOrDeleting(v *catalog.View, id wire.GroupID) bool {
 // deleted already, and its certificates are not revoked, a repeated call revokes them.
 func (lc *Lifecycle) DeleteAndRevoke(ctx context.Context, name string, how steward.Removal) (warning string, err error) {
 	revocation := catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: name}
-	_, err = lc.admin.FindNameHolder(ctx, name)
+	_, err = lc.admin.FindNameOwner(ctx, name)
 	if errors.Is(err, steward.ErrNoKeyspace) && lc.admin.View().HadTenant(name) {
 		if err := steward.CheckRoomToRevokeName(lc.admin.View(), name); err != nil {
 			return "", err
@@ -350,7 +350,7 @@ func (lc *Lifecycle) DeleteAndRevoke(ctx context.Context, name string, how stewa
 func nameInCertificates(v *catalog.View, name string) string {
 	id, _ := v.Keyspace(name)
 	g, _ := v.FindGroup(id)
-	if last, found := v.LastHolder(g.FormerName); found && last.ID == id {
+	if last, found := v.LastOwner(g.FormerName); found && last.ID == id {
 		return g.FormerName
 	}
 	return name

@@ -75,8 +75,8 @@
 // Automatic compaction:
 //
 //	compaction.go     the rounds that visit the replicas and propose compactions
-//	timeline.go       how old a keyspace's revisions are, and which compaction is due
-//	timelinestore.go  keeping those ages over a restart, or the move of a replica
+//	revisionclock.go       how old a keyspace's revisions are, and which compaction is due
+//	revisionclockstore.go  keeping those ages over a restart, or the move of a replica
 //	retentionflags.go warning of nodes whose flags differ
 //
 // Watches:

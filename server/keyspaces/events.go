@@ -214,7 +214,7 @@ func (e *events) recordGroupChange(g *catalog.Group, was, now *catalog.View) {
 		e.record(g.Name, "created", "created as group %d", g.ID)
 	default:
 		e.recordAccessAndVoters(g, &old)
-		if !g.Wishes.Equal(old.Wishes) {
+		if !g.Settings.Equal(old.Settings) {
 			e.record(g.Name, "settings", "settings changed: %s", settings.Changes(was, now, g.ID))
 		}
 	}

@@ -20,13 +20,13 @@ func textsOf(list []protocol.KeyspaceEvent) (texts []string) {
 }
 
 func TestEventNamesTheSettingsThatHaveChanged(t *testing.T) {
-	with := func(w catalog.Wishes) *catalog.View {
+	with := func(w catalog.GroupSettings) *catalog.View {
 		return &catalog.View{
-			Groups: []catalog.Group{{ID: 1, Name: "a", Wishes: w}},
+			Groups: []catalog.Group{{ID: 1, Name: "a", Settings: w}},
 			Names:  []catalog.Keyspace{{Name: "a", Group: 1}},
 		}
 	}
-	was, now := with(catalog.Wishes{MaxTxnOps: 9, Replication: 5}), with(catalog.Wishes{AuditWrites: true, Replication: 5})
+	was, now := with(catalog.GroupSettings{MaxTxnOps: 9, Replication: 5}), with(catalog.GroupSettings{AuditWrites: true, Replication: 5})
 	var e events
 	e.recordGroupChange(&now.Groups[0], was, now)
 	const want = "settings changed: audit-writes on, max-txn-ops default"

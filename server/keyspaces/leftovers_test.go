@@ -67,13 +67,13 @@ func TestFileThatNoCatalogNamesOutlivesANewKeyspaceWithItsID(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 
 		items, err := c.Node(1).Host.ListAside(ctx)
-		want := flotilla.AsideGroup{ID: id, Keyspace: "group-" + id.String(), Standing: string(ops.StandingUnknown)}
+		want := flotilla.AsideGroup{ID: id, Keyspace: "group-" + id.String(), Standing: string(ops.AsideUnknown)}
 		if err != nil || len(items) != 1 || len(items[0].Groups) != 1 || items[0].Groups[0] != want {
 			t.Fatalf("the node keeps %+v, %v", items, err)
 		}
 		request := asidesave.Request{Node: 1, Path: items[0].Path, File: filepath.Join(t.TempDir(), "saved")}
 		saved, err := asidesave.Save(ctx, kept.Client{Sender: c.Client()}, request)
-		if err != nil || len(saved.Saved) != 1 || saved.Saved[0] != (ops.AsideGroup{ID: want.ID, Keyspace: want.Keyspace, Standing: ops.StandingUnknown}) {
+		if err != nil || len(saved.Saved) != 1 || saved.Saved[0] != (ops.AsideGroup{ID: want.ID, Keyspace: want.Keyspace, Status: ops.AsideUnknown}) {
 			t.Errorf("the save gives %+v, %v", saved, err)
 		}
 		c.wantValue("mail", "another tenant's")

@@ -96,7 +96,7 @@ func (lc *Lifecycle) WithSeen(seen ops.Seen) *Lifecycle {
 func (lc *Lifecycle) leadsCatalog() bool {
 	meta, _ := lc.host.Replica(wire.MetadataGroup)
 	isInService := meta.Err == nil && lc.host.Err() == nil
-	return meta.Leader == lc.host.NodeID() && isInService && !inside.Host(lc.host).BelowFloor()
+	return meta.Leader == lc.host.NodeID() && isInService && !inside.Host(lc.host).BelowMinLevel()
 }
 
 // forHost is the value of flotilla.Config.Keyspaces. The methods of flotilla.Admin can be called

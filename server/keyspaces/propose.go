@@ -108,7 +108,7 @@ func (n *Node) votersOf(id flotilla.GroupID) []flotilla.NodeID {
 
 // requireLevel refuses a command whose operation needs a higher upgrade level than the cluster has.
 // An older replica would skip such a command while the others apply it. The cluster reaches a level
-// above level.Floor only when the operator finalizes an upgrade. Both the proposer and the
+// above level.MinServing only when the operator finalizes an upgrade. Both the proposer and the
 // keyspace's leader make this check.
 func (n *Node) requireLevel(command []byte) error {
 	if len(command) == 0 {
@@ -116,7 +116,7 @@ func (n *Node) requireLevel(command []byte) error {
 	}
 	needed, _ := level.OfKeyspaceOp(command[0])
 	switch {
-	case needed <= level.Floor, mvcc.Vet(command) != nil:
+	case needed <= level.MinServing, mvcc.Vet(command) != nil:
 		// The operation needs no finalized upgrade, or the command is malformed. The leader refuses
 		// a malformed one.
 		return nil

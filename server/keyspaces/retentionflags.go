@@ -33,15 +33,15 @@ func (c *compactor) serveFlags(context.Context, flotilla.NodeID, struct{}) (rete
 }
 
 // flagsApply reports whether any keyspace takes its retention from the nodes' flags, because
-// neither the cluster's settings nor its own have one. The catalog calls settings Wishes. A group
+// neither the cluster's settings nor its own have one. A group
 // is a keyspace if it has a Name.
 func (c *compactor) flagsApply() bool {
 	v := c.node.host.View()
-	if _, set := retention.Stored(v.Wishes()); set {
+	if _, set := retention.Stored(v.ClusterSettings()); set {
 		return false
 	}
 	for g := range v.Live() {
-		if _, set := retention.Stored(g.Wishes); g.Name != "" && !set {
+		if _, set := retention.Stored(g.Settings); g.Name != "" && !set {
 			return true
 		}
 	}

@@ -119,7 +119,7 @@ func (r *rivalry) finishRestore() {
 	r.mustApply(catalog.Swap{ID: r.successor, Old: r.live, Name: "a", OldName: "a-replaced", Until: 1})
 }
 
-func TestSettingAsideSparesTheNextHolderOfTheName(t *testing.T) {
+func TestSettingAsideSparesTheNextOwnerOfTheName(t *testing.T) {
 	r := newRivalry(t)
 	r.afterFreed = func() {
 		r.mustApply(catalog.ReuseName{Name: "a"})

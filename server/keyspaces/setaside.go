@@ -31,7 +31,7 @@ func (lc *Lifecycle) SetAside(ctx context.Context, name string) (newName string,
 		if err == nil {
 			return newName, nil
 		}
-		holder, hasMoved := lc.admin.NextHolder(name, id)
+		holder, hasMoved := lc.admin.NextOwner(name, id)
 		if !hasMoved || wire.CodeOf(err) != wire.CodeConflict {
 			return "", err
 		}

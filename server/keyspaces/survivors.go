@@ -65,7 +65,7 @@ func (n *Node) localMachine(_ context.Context, id flotilla.GroupID) (*mvcc.Machi
 // It asks all reachable nodes, and not only the members that the local catalog lists. A replica may
 // have moved just before the quorum was lost, and the catalog may never learn of that.
 func (lc *Lifecycle) ExportRemains(ctx context.Context, name string, w io.Writer) (revision int64, _ error) {
-	if err := lc.admin.CheckFloor(ctx); err != nil {
+	if err := lc.admin.CheckMinLevel(ctx); err != nil {
 		return 0, err
 	}
 	id, found := lc.admin.View().Keyspace(name)

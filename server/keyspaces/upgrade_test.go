@@ -95,7 +95,7 @@ func TestValuesThatAreStoredAgainStayWithinTheQuota(t *testing.T) {
 
 func TestMalformedCommandIsNoReasonToFinalize(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		k := startNearlyFull(t, level.Floor)
+		k := startNearlyFull(t, level.MinServing)
 		const unlisted = 200 // so it counts as one of the top level
 		n := k.cluster.Node(k.noReplica)
 		_, err := n.Keyspaces.Propose(t.Context(), n.Host.Group(k.group), mvccwire.Request(unlisted, nil))

@@ -72,7 +72,7 @@ func (n *Node) diagnoseWriteRate(ctx context.Context, id flotilla.GroupID) ops.W
 	load := dryrun.GatherWrites(ctx, n.host, id).ByGroup[id]
 	return ops.WriteRate{
 		Limit:       int64(rate),
-		FromCluster: g.Wishes.WriteRate == 0,
+		FromCluster: g.Settings.WriteRate == 0,
 		Bytes:       load.Bytes,
 		Waits:       load.Waits,
 		WaitUS:      load.WaitUS,

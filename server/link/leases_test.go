@@ -49,7 +49,7 @@ func TestCopyOfAFollowerWaitsForTheTrueTTL(t *testing.T) {
 	withPlaceholder(t, func(w *testCluster, lease int64) {
 		_, err := w.Client().CopyKeyspace(w.t.Context(), "copy", "own", 0)
 		w.wantErrorWith("has not told the TTL", err)
-		if _, exists := w.running().Host.View().NameHolder("own"); exists || flotilla.CodeOf(err) != flotilla.CodeConflict {
+		if _, exists := w.running().Host.View().NameOwner("own"); exists || flotilla.CodeOf(err) != flotilla.CodeConflict {
 			w.t.Fatalf("the refusal has the code %v; it has left a keyspace: %v", flotilla.CodeOf(err), exists)
 		}
 

@@ -28,7 +28,7 @@ func (m *Manager) provenanceOf(ctx context.Context, name string, source linkwire
 	}
 	// A copy that has lost the name below upgrade level 10 has no lineage. Its link still shows
 	// whose copy it was. If that cannot be read, the name stays reserved.
-	if last, found := view.LastHolder(name); found && last.Lineage == 0 {
+	if last, found := view.LastOwner(name); found && last.Lineage == 0 {
 		l, _, err := m.node.ReadLink(ctx, last.ID)
 		p.OtherTenant = err == nil && l.State != linkwire.None && PinsTenant(l, source.Tenant)
 	}

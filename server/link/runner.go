@@ -138,7 +138,7 @@ func (m *Manager) sourceConfig(id flotilla.GroupID, l linkwire.Link) source.Conf
 		ClusterID:   l.ClusterID,
 		Tenant:      leaderStateOf(l).Tenant,
 		Account:     m.node.Tenant(id).Memory,
-		Follower:    m.host.View().Life(),
+		Follower:    m.host.View().HistoryHash(),
 		Dial:        m.dial,
 	}
 }

@@ -319,7 +319,7 @@ func TestStrangerNeverReplacesAStandbyByItself(t *testing.T) {
 // and that of the source is its cluster id.
 func TestLinkFromBeforeTheUpgradeKnowsItsSourceAfterARestore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestClusterOf(t, clusterAtLevel(t, level.Floor, 1), 1)
+		w := newTestClusterOf(t, clusterAtLevel(t, level.MinServing, 1), 1)
 		host := w.Node(1).Host
 		original, _ := host.View().Keyspace("default")
 		w.ok(nil, admintest.Of(host).SetTenant(t.Context(), original, link.ClusterID(host.View(), original)))
@@ -470,8 +470,8 @@ func (way wayBack) run(t *testing.T, a, b *testCluster) {
 	a.ok(notes, err)
 	id, _ := a.running().Host.View().Keyspace("default")
 	g, _ := a.running().Host.View().FindGroup(id)
-	if valueAt(a.source) != "at b" || !g.Wishes.AuditWrites {
-		t.Errorf("the value is %q, and the settings are %+v", valueAt(a.source), g.Wishes)
+	if valueAt(a.source) != "at b" || !g.Settings.AuditWrites {
+		t.Errorf("the value is %q, and the settings are %+v", valueAt(a.source), g.Settings)
 	}
 	if way.hidden {
 		b.setProxies(refuse)

@@ -343,14 +343,14 @@ func registers(t *testing.T) {
 			return nil
 		}
 	}
-	wrote := func(floor, at kv.Revision) step[Registers] {
-		return func(c *Registers) error { return c.Wrote(k, floor, at) }
+	wrote := func(minIndex, at kv.Revision) step[Registers] {
+		return func(c *Registers) error { return c.Wrote(k, minIndex, at) }
 	}
-	found := func(floor, at kv.Revision, value string) step[Registers] {
-		return func(c *Registers) error { return c.Found(k, floor, at, []byte(value)) }
+	found := func(minIndex, at kv.Revision, value string) step[Registers] {
+		return func(c *Registers) error { return c.Found(k, minIndex, at, []byte(value)) }
 	}
-	missed := func(floor kv.Revision) step[Registers] {
-		return func(c *Registers) error { return c.NotFound(k, floor) }
+	missed := func(minIndex kv.Revision) step[Registers] {
+		return func(c *Registers) error { return c.NotFound(k, minIndex) }
 	}
 	stale := func(at kv.Revision, value string) step[Registers] {
 		return func(c *Registers) error { return c.Stale(k, at, []byte(value)) }
@@ -584,8 +584,8 @@ func TestBegin(t *testing.T) {
 	var r Registers
 	k := []byte("k")
 	r.Begin(k, []byte("a"), 3)
-	if err := r.Found(k, r.Floor(k), 3, []byte("a")); err != nil || r.Floor(k) != 3 {
-		t.Errorf("at %d: %v", r.Floor(k), err)
+	if err := r.Found(k, r.MinIndex(k), 3, []byte("a")); err != nil || r.MinIndex(k) != 3 {
+		t.Errorf("at %d: %v", r.MinIndex(k), err)
 	}
 	if r.NotFound(k, 0) == nil {
 		t.Error("it was found absent")
@@ -599,19 +599,19 @@ func TestBegin(t *testing.T) {
 }
 
 // A read must not return an older revision than an earlier answer.
-func TestFloor(t *testing.T) {
+func TestMinIndex(t *testing.T) {
 	var c Registers
 	k := []byte("k")
 	c.Put(k, []byte("a"), 1)
 	c.Put(k, []byte("b"), 2)
-	if got := c.Floor(k); got != 0 {
+	if got := c.MinIndex(k); got != 0 {
 		t.Errorf("before any notification: %d", got)
 	}
-	if err := c.Found(k, 0, 2, []byte("b")); err != nil || c.Floor(k) != 2 {
-		t.Errorf("after a read of revision 2: %d, %v", c.Floor(k), err)
+	if err := c.Found(k, 0, 2, []byte("b")); err != nil || c.MinIndex(k) != 2 {
+		t.Errorf("after a read of revision 2: %d, %v", c.MinIndex(k), err)
 	}
 	c.Removed(k, 3)
-	if err := c.NotFound(k, 2); err != nil || c.Floor(k) != 3 {
-		t.Errorf("after it was found absent: %d, %v", c.Floor(k), err)
+	if err := c.NotFound(k, 2); err != nil || c.MinIndex(k) != 3 {
+		t.Errorf("after it was found absent: %d, %v", c.MinIndex(k), err)
 	}
 }

@@ -22,8 +22,8 @@ type Registers struct {
 // register is one key.
 type register struct {
 	versions []version
-	// floor is the latest version that a client has seen.
-	floor kv.Revision
+	// minIndex is the latest version that a client has seen.
+	minIndex kv.Revision
 }
 
 // version is a key's value from a revision on. A key begins absent at revision 0.
@@ -44,7 +44,7 @@ func (c *Registers) key(key []byte) *register {
 
 // Begin records the initial value of a key in an imported group.
 func (c *Registers) Begin(key, value []byte, at kv.Revision) {
-	*c.key(key) = register{versions: []version{{revision: at, value: Sum(value)}}, floor: at}
+	*c.key(key) = register{versions: []version{{revision: at, value: Sum(value)}}, minIndex: at}
 }
 
 // Put records a write that took effect. Call Put and Removed in log order.
@@ -59,50 +59,50 @@ func (c *Registers) Removed(key []byte, at kv.Revision) {
 	r.versions = append(r.versions, version{revision: at, absent: true})
 }
 
-// Floor returns the latest revision of key that any client has seen. It is the floor for an
+// MinIndex returns the latest revision of key that any client has seen. It is the floor for an
 // operation that begins now.
-func (c *Registers) Floor(key []byte) kv.Revision { return c.key(key).floor }
+func (c *Registers) MinIndex(key []byte) kv.Revision { return c.key(key).minIndex }
 
 // Wrote checks the answer to a write that took effect at revision. floor is the key's floor when
 // the write began.
-func (c *Registers) Wrote(key []byte, floor, revision kv.Revision) error {
+func (c *Registers) Wrote(key []byte, minIndex, revision kv.Revision) error {
 	r := c.key(key)
 	if i := r.find(revision); i < 0 {
 		return fmt.Errorf("a write of %q is answered with revision %d, at which nobody wrote it", key, revision)
 	}
-	if revision <= floor {
-		return fmt.Errorf("a write of %q at revision %d began after revision %d was known", key, revision, floor)
+	if revision <= minIndex {
+		return fmt.Errorf("a write of %q at revision %d began after revision %d was known", key, revision, minIndex)
 	}
-	r.floor = max(r.floor, revision)
+	r.minIndex = max(r.minIndex, revision)
 	return nil
 }
 
 // Found checks the answer to a linearizable read. With a nil value, it checks the revision that a
 // conditional write reports in a conflict.
-func (c *Registers) Found(key []byte, floor, revision kv.Revision, value []byte) error {
+func (c *Registers) Found(key []byte, minIndex, revision kv.Revision, value []byte) error {
 	r := c.key(key)
 	i := r.find(revision)
 	switch {
 	case i < 0 || r.versions[i].absent || (value != nil && r.versions[i].value != Sum(value)):
 		return fmt.Errorf("a read of %q finds revision %d with a value that was never written there", key, revision)
-	case revision < floor:
-		return fmt.Errorf("a stale read: %q was found at revision %d after revision %d was known", key, revision, floor)
+	case revision < minIndex:
+		return fmt.Errorf("a stale read: %q was found at revision %d after revision %d was known", key, revision, minIndex)
 	}
-	r.floor = max(r.floor, revision)
+	r.minIndex = max(r.minIndex, revision)
 	return nil
 }
 
 // NotFound checks that a key which was found absent has been absent at some revision from floor on.
-func (c *Registers) NotFound(key []byte, floor kv.Revision) error {
+func (c *Registers) NotFound(key []byte, minIndex kv.Revision) error {
 	r := c.key(key)
-	for i := r.indexFrom(floor); i < len(r.versions); i++ {
+	for i := r.indexFrom(minIndex); i < len(r.versions); i++ {
 		if v := r.versions[i]; v.absent {
-			r.floor = max(r.floor, v.revision)
+			r.minIndex = max(r.minIndex, v.revision)
 			return nil
 		}
 	}
 	return fmt.Errorf("a stale read: %q was not found, and has always been there since revision %d, which was known",
-		key, floor)
+		key, minIndex)
 }
 
 // Stale checks the answer to a stale read. It may be old, but must have been true at some time.

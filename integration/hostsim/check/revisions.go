@@ -143,9 +143,9 @@ func (r *Revisions) CheckCompacted(revision int64) error {
 // Read checks the result of reading all keys at a revision. got must have exactly the keys that
 // existed then, sorted, each with its last write. floor is the oldest revision that the read may
 // return without being stale.
-func (r *Revisions) Read(floor, revision int64, got []Write) error {
-	if revision < floor || revision > r.Now() {
-		return fmt.Errorf("a read at revision %d, want %d to %d", revision, floor, r.Now())
+func (r *Revisions) Read(minIndex, revision int64, got []Write) error {
+	if revision < minIndex || revision > r.Now() {
+		return fmt.Errorf("a read at revision %d, want %d to %d", revision, minIndex, r.Now())
 	}
 	keys := map[string]Write{}
 	for _, w := range r.writesIn(firstRevision, revision) {

@@ -88,29 +88,29 @@ func (a Aside) Time() time.Time { return time.Unix(0, a.Stamp).UTC() }
 type AsideGroup struct {
 	ID wire.GroupID `json:"group"`
 	// Keyspace is the name under which a save has the group. It is empty unless that is a keyspace.
-	Keyspace string   `json:"keyspace,omitzero" max:"name"`
-	Standing Standing `json:"standing" max:"kind"`
+	Keyspace string      `json:"keyspace,omitzero" max:"name"`
+	Status   AsideStatus `json:"standing" max:"kind"`
 }
 
-// Standing says what has become of a group in the cluster since its data was set aside. No value
+// AsideStatus says what has become of a group in the cluster since its data was set aside. No value
 // says that the cluster has all of that data, because no node can prove it.
-type Standing string
+type AsideStatus string
 
 // The values of Standing, the worst first.
 const (
-	// StandingUnknown means that the cluster has never known the group.
-	StandingUnknown Standing = "unknown"
-	// StandingNoReplica means that the cluster knows the group, but has no replica of it.
-	StandingNoReplica Standing = "no_replica"
-	// StandingReplaced means that the group was restored since, or that a majority of its replicas
+	// AsideUnknown means that the cluster has never known the group.
+	AsideUnknown AsideStatus = "unknown"
+	// AsideNoReplica means that the cluster knows the group, but has no replica of it.
+	AsideNoReplica AsideStatus = "no_replica"
+	// AsideReplaced means that the group was restored since, or that a majority of its replicas
 	// was lost or replaced, as in a recovery.
-	StandingReplaced Standing = "replaced"
-	// StandingUnchecked means that a catalog is lacking, so that nothing can be compared.
-	StandingUnchecked Standing = "unchecked"
-	// StandingDeleted means that the cluster has deleted the group.
-	StandingDeleted Standing = "deleted"
-	// StandingContinued means that the group goes on, and that the catalog shows no break.
-	StandingContinued Standing = "continued"
+	AsideReplaced AsideStatus = "replaced"
+	// AsideUnchecked means that a catalog is lacking, so that nothing can be compared.
+	AsideUnchecked AsideStatus = "unchecked"
+	// AsideDeleted means that the cluster has deleted the group.
+	AsideDeleted AsideStatus = "deleted"
+	// AsideContinued means that the group goes on, and that the catalog shows no break.
+	AsideContinued AsideStatus = "continued"
 )
 
 // AsideQuery asks what Node keeps. Without a Node it asks only for AsideList.Members and Replaced.

@@ -55,8 +55,8 @@ func finishText(q FinishRequest) (keyspace, target string) {
 	return q.Keyspace, textIf(q.Force, "--force")
 }
 
-// livesText describes a request to settle lives of the backup.
-func livesText(q Lives) (keyspace, target string) { return "", strings.Join(q.IDs, ",") }
+// timelinesText describes a request to settle lives of the backup.
+func timelinesText(q Timelines) (keyspace, target string) { return "", strings.Join(q.IDs, ",") }
 
 // savedGroupText describes a request to restore a group.
 func savedGroupText(q SavedGroup) (keyspace, target string) {

@@ -6,7 +6,7 @@ import (
 
 // ShowHeartbeat has a node read the heartbeat in the backup. The zero place means the cluster's
 // own. It needs no leader of group 0.
-var ShowHeartbeat = NewCommand[BackupPlace, Heartbeat](Op{
+var ShowHeartbeat = NewCommand[BackupLocation, Heartbeat](Op{
 	Name:   "backup heartbeat",
 	Action: "read the heartbeat in the backup",
 	Rights: Admins,

@@ -9,9 +9,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ShowLastSettings returns the last settings of the backup at a place, with which `backup
-// configure` compares the new ones. It makes a node read that place, so it needs the same rights.
-var ShowLastSettings = NewCommand[BackupPlace, LastSettings](Op{
+// ShowLastSettings returns the last settings of the backup at a location, with which `backup
+// configure` compares the new ones. It makes a node read that location, so it needs the same
+// rights.
+var ShowLastSettings = NewCommand[BackupLocation, LastSettings](Op{
 	Name:   "backup last-settings",
 	Action: "read the last settings of the backup at a location",
 	Rights: Admins,
@@ -27,12 +28,12 @@ type BackupChange struct {
 	Force bool `json:"force,omitzero"`
 }
 
-// PlaceOf returns the request of ShowLastSettings for the place of b.
-func PlaceOf(b catalog.Backup) BackupPlace {
-	return BackupPlace{URL: b.To, Endpoint: b.Endpoint, Region: b.Region, Credentials: b.Credentials}
+// LocationOf returns the request of ShowLastSettings for the place of b.
+func LocationOf(b catalog.Backup) BackupLocation {
+	return BackupLocation{URL: b.To, Endpoint: b.Endpoint, Region: b.Region, Credentials: b.Credentials}
 }
 
-// LastSettings is the result of ShowLastSettings. It has no settings for a place that has had no
+// LastSettings is the result of ShowLastSettings. It has no settings for a location that has had no
 // backup of this cluster, nor of one with its name.
 type LastSettings struct {
 	// KeepSeconds and EverySeconds are 0 if they are not known.
@@ -41,9 +42,9 @@ type LastSettings struct {
 	Encrypted bool
 	Keys      string `max:"text"`
 
-	// IsPresent says that the backup goes to this place now.
+	// IsPresent says that the backup goes to this location now.
 	IsPresent bool
-	// GoesOn says that a backup to this place would continue the history there, and so let it
+	// GoesOn says that a backup to this location would continue the history there, and so let it
 	// expire. Otherwise it would begin in another folder.
 	GoesOn bool
 	// IsInherited says that this cluster was restored, and has yet to get its backup back.
@@ -63,7 +64,7 @@ func LastSettingsOf(b catalog.Backup) LastSettings {
 	}
 }
 
-// FillIn returns next with the retention and the interval that it omits: those of its place, or
+// FillIn returns next with the retention and the interval that it omits: those of its location, or
 // else those of the present settings. They stay 0 if neither has any. FillIn refuses to guess the
 // retention of a history that a shorter one would delete.
 func (last LastSettings) FillIn(next, present catalog.Backup) (catalog.Backup, error) {

@@ -29,10 +29,10 @@
 //	recovery.go        bringing groups back after the loss of their quorum
 //	recoveryrules.go   what the command and Host.Recover share
 //	recoverybackup.go  what the backup has of those groups
-//	backupplace.go     the place that a recovery compares them with
-//	lacking.go         the writes that only an earlier life of the backup has
+//	backuplocation.go     the location that a recovery compares them with
+//	missingwrites.go         the writes that only an earlier timeline of the backup has
 //	heartbeat.go       the heartbeat in the backup, for a recovery
-//	lastsettings.go    the last settings of the backup at a place
+//	lastsettings.go    the last settings of the backup at a location
 //	missing.go         recording what a restore has not brought back
 //	revokednames.go    listing the revocations of past tenants
 //	link.go            following a source, and taking over from it
@@ -60,8 +60,8 @@ type Op struct {
 	// Action names the operation in a client's error messages.
 	Action string
 	// Level is the upgrade level that the cluster must have reached, or else a node refuses the
-	// operation. It is zero unless that is above level.Floor. If only some of its arguments need a
-	// higher level, a request with those is refused later, when the change is proposed.
+	// operation. It is zero unless that is above level.MinServing. If only some of its arguments
+	// need a higher level, a request with those is refused later, when the change is proposed.
 	Level  level.Level
 	Rights Rights
 	Retry  Retry

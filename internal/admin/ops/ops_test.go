@@ -19,7 +19,7 @@ func TestEveryRowIsComplete(t *testing.T) {
 		for fault, found := range map[string]bool{
 			"has no name of its own":                       o.Name == "" || seen[o.Name],
 			"has no action":                                o.Action == "",
-			"has a useless level":                          o.Level != 0 && (o.Level <= level.Floor || o.Level > level.Top),
+			"has a useless level":                          o.Level != 0 && (o.Level <= level.MinServing || o.Level > level.Top),
 			"has no rights":                                o.Rights == 0,
 			"has no retry rule":                            o.Retry == 0,
 			"has no audit rule":                            o.Audit == 0,

@@ -134,8 +134,8 @@ type GroupRecovery struct {
 	// Successor is the new, empty group that has taken over the lost group's shards of kv's keys,
 	// or 0.
 	Successor wire.GroupID `json:"successor,omitzero"`
-	// NewIncarnation is true if the backup has begun a new life (a separate history), because it
-	// may have had a later state of the group than Source. It has nothing to do with a node's
+	// NewIncarnation is true if the backup has begun a new timeline (a separate history), because
+	// it may have had a later state of the group than Source. It has nothing to do with a node's
 	// incarnation.
 	NewIncarnation bool `json:"new_backup_life,omitzero"`
 
@@ -296,7 +296,7 @@ type LostGroups struct {
 	// failed.
 	KeepInPlace, KeepReplaced []wire.GroupID `max:"groups" record:",optional"`
 	// From is where the backup is.
-	From BackupPlace `record:",optional"`
+	From BackupLocation `record:",optional"`
 }
 
 // GroupPlans describes the recovery of many groups. A plan lists only the groups that have

@@ -33,15 +33,15 @@ type Remains struct {
 // one request. The node goes on listing for some seconds, so the same request gets further when it
 // is sent again. Place is the backup's location.
 type StillListing struct {
-	Node  wire.NodeID
-	Place string
+	Node     wire.NodeID
+	Location string
 	// Objects counts the objects that the node has listed so far. It is never 0.
 	Objects uint64
 }
 
 // Error describes the situation as a timeout, for a client that does not send the request again.
 func (e *StillListing) Error() string {
-	return fmt.Sprintf("node %d cannot read %s in time, and has listed %d objects", e.Node, e.Place, e.Objects)
+	return fmt.Sprintf("node %d cannot read %s in time, and has listed %d objects", e.Node, e.Location, e.Objects)
 }
 
 // ListedSoFar returns the Objects of a StillListing, and 0 for any other error.
@@ -56,11 +56,11 @@ func ListedSoFar(err error) uint64 {
 type BackupComparison struct {
 	Copies map[wire.GroupID]BackupCopy
 	// ReplacedUpTo is for the groups whose copy is that of a successor. It has the last log entry
-	// of the group itself that the successor's life has, or 0.
+	// of the group itself that the successor's timeline has, or 0.
 	ReplacedUpTo map[wire.GroupID]wire.Index
 	// OnlyInBackup lists the keyspaces that the backup has, but the catalog has lost.
 	OnlyInBackup []GroupRecovery
-	// Elsewhere says that the place which was compared is not the one that the cluster ships to.
+	// Elsewhere says that the location which was compared is not the one that the cluster ships to.
 	Elsewhere bool
 }
 
@@ -72,10 +72,10 @@ type BackupCopy struct {
 	Index wire.Index `json:"up_to"`
 	// Revision is the highest revision that the keyspace has had, as far as the backup knows.
 	Revision int64 `json:"revision,omitzero"`
-	// Life identifies the life, one history of the cluster in the bucket, that has the copy.
-	// Earlier says that the cluster has since begun another life.
-	Life    string `json:"life" cut:"text"`
-	Earlier bool   `json:"earlier_life,omitzero"`
+	// Timeline identifies the timeline, one history of the cluster in the bucket, that has the
+	// copy. Earlier says that the cluster has since begun another timeline.
+	Timeline string `json:"life" cut:"text"`
+	Earlier  bool   `json:"earlier_life,omitzero"`
 	// Name and Group identify the keyspace in the backup. Group may differ from the cluster's group
 	// of that name: restoring a keyspace gives it a new group, and the cluster may have lost the
 	// record of that restore. Group is then the newer of the two.
@@ -96,30 +96,31 @@ func (c BackupCopy) Describe() string {
 	switch {
 	case c.Doubt != "":
 		return fmt.Sprintf("the backup may have later writes of keyspace %s in timeline %s, but part of it cannot be read: %s",
-			c.Name, c.Life, c.Doubt)
+			c.Name, c.Timeline, c.Doubt)
 	case !c.Ahead:
-		return fmt.Sprintf("the backup has all that the survivors have of keyspace %s in timeline %s", c.Name, c.Life)
+		return fmt.Sprintf("the backup has all that the survivors have of keyspace %s in timeline %s", c.Name, c.Timeline)
 	case c.Name == "":
 		return fmt.Sprintf("the backup has a later state of group %d in timeline %s, from %s, up to entry %d",
-			c.Group, c.Life, until, c.Index)
+			c.Group, c.Timeline, until, c.Index)
 	}
 	return fmt.Sprintf("the backup has later writes of keyspace %s in timeline %s, up to revision %d of %s",
-		c.Name, c.Life, c.Revision, until)
+		c.Name, c.Timeline, c.Revision, until)
 }
 
 // CopyCommand returns the command, in backquotes, that restores the copy of a keyspace under
-// another name. It gives the group, because a later keyspace of that life may have the same name.
+// another name. It gives the group, because a later keyspace of that timeline may have the same
+// name.
 func (c BackupCopy) CopyCommand() string {
 	return fmt.Sprintf("`flotilla keyspace restore %[1]s --life %[2]s --group %[3]d --as %.32[1]s-backup-%[3]d`",
-		c.Name, c.Life, c.Group)
+		c.Name, c.Timeline, c.Group)
 }
 
 // The commands with which a recovery uses the backup. The method Part of package server/backup
 // binds their handlers.
 //
-// A life is one history of the cluster in the bucket. A recovery that loses changes can leave them
-// behind in an earlier life. ReviewBackup finds such changes, and SettleBackup marks them as
-// dealt with.
+// A timeline is one history of the cluster in the bucket. A recovery that loses changes can leave
+// them behind in an earlier timeline. ReviewBackup finds such changes, and SettleBackup marks them
+// as dealt with.
 var (
 	// ReviewBackup describes the backup's copy of one keyspace that has no quorum or does not
 	// exist. If the request names no keyspace, it lists what recoveries of group 0 have lost. It
@@ -134,14 +135,14 @@ var (
 	})
 	// SettleBackup records that some lives need no more attention. The changes in them that a
 	// recovery had lost are restored, or were reported to the operator.
-	SettleBackup = NewCommand[Lives, None](Op{
+	SettleBackup = NewCommand[Timelines, None](Op{
 		Name:   "backup settle",
 		Action: "close an earlier timeline of the backup",
 		Rights: Admins,
 		Retry:  Idempotent,
 		Audit:  LogChange,
 		Traits: LongTimeout,
-	}).withSubject(livesText)
+	}).withSubject(timelinesText)
 	// RestoreGroup replaces a group of the plain key-value store (package kv) that has lost its
 	// quorum. The node reads the group's last snapshot from the backup, and makes the replacement
 	// from it.
@@ -163,21 +164,22 @@ type SavedGroup struct {
 	// For is the state for which the restore was planned.
 	For LostState `record:",optional"`
 	// From is where the backup is.
-	From BackupPlace `record:",optional"`
+	From BackupLocation `record:",optional"`
 }
 
-// Lives is the request of SettleBackup. It has the ids of the lives that need no more attention.
-type Lives struct {
+// Timelines is the request of SettleBackup. It has the ids of the timelines that need no more
+// attention.
+type Timelines struct {
 	IDs []string
 	// From is where the backup is.
-	From BackupPlace `record:",optional"`
+	From BackupLocation `record:",optional"`
 }
 
 // BackupReview is the result of ReviewBackup.
 type BackupReview struct {
 	Keyspaces []BackupCopy `max:"groups"`
-	// LaterCatalogs are the lives that have a catalog with changes which the cluster may have lost,
-	// oldest first.
+	// LaterCatalogs are the timelines that have a catalog with changes which the cluster may have
+	// lost, oldest first.
 	LaterCatalogs []string
 	// Error says why the backup cannot be read.
 	Error string `cut:"text"`
@@ -186,12 +188,12 @@ type BackupReview struct {
 	Listed uint64 `record:",optional"`
 }
 
-// Lives returns the lives that r names, sorted.
-func (r *BackupReview) Lives() []string {
-	lives := slices.Clone(r.LaterCatalogs)
+// Timelines returns the timelines that r names, sorted.
+func (r *BackupReview) Timelines() []string {
+	timelines := slices.Clone(r.LaterCatalogs)
 	for _, k := range r.Keyspaces {
-		lives = append(lives, k.Life)
+		timelines = append(timelines, k.Timeline)
 	}
-	slices.Sort(lives)
-	return slices.Compact(lives)
+	slices.Sort(timelines)
+	return slices.Compact(timelines)
 }

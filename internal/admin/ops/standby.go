@@ -108,8 +108,8 @@ const OrphansMethod = "/flotilla.Site/SettleOrphans"
 // Orphans are the lineages of tenants that a source has deleted, and that the standby with this
 // Life has copied.
 type Orphans struct {
-	Life    uint64
-	Tenants []uint64 `max:"followed"`
+	HistoryHash uint64
+	Tenants     []uint64 `max:"followed"`
 }
 
 // Encode returns a request or a reply of OrphansMethod.
@@ -128,9 +128,9 @@ type Site struct {
 	// the same digest, nothing has changed, and no other field is set.
 	Digest  []byte
 	Cluster wire.ClusterID
-	// Life identifies the cluster's present history, which changes when it is rebuilt or restored
-	// (catalog.View.Life).
-	Life uint64
+	// HistoryHash identifies the cluster's present history, which changes when it is rebuilt or
+	// restored (catalog.View.HistoryHash).
+	HistoryHash uint64
 	// Description has the settings and all keyspaces, sorted by name. Tenants has more about each
 	// of those, in the same order.
 	Description Description

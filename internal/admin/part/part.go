@@ -42,11 +42,11 @@ type Backup interface {
 	// Past reports what the backup contains of names that are free.
 	Past(context.Context, ops.PastRequest) (ops.Pasts, error)
 	// Compare compares the backup with the replicas that have survived the loss of a quorum.
-	Compare(context.Context, ops.BackupPlace, []ops.Remains) (ops.BackupComparison, error)
+	Compare(context.Context, ops.BackupLocation, []ops.Remains) (ops.BackupComparison, error)
 	// PrepareRecovery is called before a group is recovered from its surviving replicas, if the
 	// backup may hold writes that they lack. keptUpTo is the last log index that the recovery
-	// keeps. newLife reports that the backup has begun a new history.
-	PrepareRecovery(_ context.Context, _ ops.BackupPlace, _ wire.GroupID, keptUpTo wire.Index) (newLife bool, _ error)
+	// keeps. newTimeline reports that the backup has begun a new history.
+	PrepareRecovery(_ context.Context, _ ops.BackupLocation, _ wire.GroupID, keptUpTo wire.Index) (newTimeline bool, _ error)
 }
 
 // Links manages the links through which keyspaces follow their sources.

@@ -13,7 +13,7 @@ import (
 
 // Asker makes a canvass. *client.Client implements it.
 type Asker interface {
-	Canvass(context.Context) Answers
+	Preflight(context.Context) Answers
 }
 
 // Answer is what one node has said.
@@ -151,9 +151,9 @@ func (a Answer) group(id wire.GroupID) *protocol.GroupStatus {
 	return nil
 }
 
-// AddressesIn returns the addresses at which a canvass asks, according to a node's report. They are
-// those of all members, and of the removed nodes that still vote in some group. A removed node that
-// is cut off does not know of its removal.
+// AddressesIn returns the addresses at which a preflight check asks, according to a node's report.
+// They are those of all members, and of the removed nodes that still vote in some group. A removed
+// node that is cut off does not know of its removal.
 func AddressesIn(report *protocol.Status) (addresses []string) {
 	votes := map[wire.NodeID]bool{}
 	for i := range report.Groups {

@@ -8,7 +8,8 @@ import (
 	"flotilla/internal/admin/status/selection"
 )
 
-// selectingAsker gives its answers as nodes would, and counts the canvasses for whole reports.
+// selectingAsker gives its answers as nodes would, and counts the preflight checks for whole
+// reports.
 type selectingAsker struct {
 	answers Answers
 	// isOld makes the nodes ignore a selection.
@@ -16,7 +17,7 @@ type selectingAsker struct {
 	wholeOf int
 }
 
-func (s *selectingAsker) Canvass(ctx context.Context) (all Answers) {
+func (s *selectingAsker) Preflight(ctx context.Context) (all Answers) {
 	encoded := selection.Encoded(ctx)
 	if encoded == nil || s.isOld {
 		s.wholeOf++
@@ -37,7 +38,7 @@ func (a Answer) calling(name string) Answer {
 	return a
 }
 
-func TestACanvassOfNamesTakesWholeReportsIfTheNodesDisagree(t *testing.T) {
+func TestAPreflightOfNamesTakesWholeReportsIfTheNodesDisagree(t *testing.T) {
 	led := func() Answer { return member(1, 1, 2, 4).calling("a") }
 	for name, c := range map[string]struct {
 		asker   selectingAsker

@@ -3,15 +3,17 @@
 //
 // A node knows only whom it reaches itself, and a node that is cut off takes all others for dead.
 // The machine that runs the command often sees more. So the command asks every node that it can
-// reach for its own report. That is a canvass, which Client.Canvass of package client carries out.
-// The rules here judge the answers, and refuse if what would be given up is among them.
+// reach for its own report. That is a preflight check, which Client.Preflight of package client
+// carries out. The rules here judge the answers, and refuse if what would be given up is among
+// them.
 //
-// A command makes one canvass before it shows its plan, and another before its first change.
+// A command makes one preflight check before it shows its plan, and another before its first
+// change.
 //
 // The files:
 //
-//	answers.go  what a canvass has found
+//	answers.go  what a preflight check has found
 //	rules.go    the rule for each thing that can be given up
 //	refusal.go  the error, which says what has answered
-//	check.go    makes a canvass, and applies a rule
+//	check.go    makes a preflight check, and applies a rule
 package preflight

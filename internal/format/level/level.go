@@ -13,10 +13,11 @@
 //     export, which are written at any level because older programs ignore them.
 //  3. A cluster's level never falls. It rises only when every node knows the new level, and from
 //     then on older programs are refused.
-//  4. A cluster below Floor rises to it by itself, and this program serves no client until then. So
-//     only the replay of group 0's log and the readers of old files know the levels below it.
-//  5. Once a cluster is in use, only the operator can raise its level above Floor. A new cluster
-//     begins at Top.
+//  4. A cluster below MinServing rises to it by itself, and this program serves no client until
+//     then. So only the replay of group 0's log and the readers of old files know the levels below
+//     it.
+//  5. Once a cluster is in use, only the operator can raise its level above MinServing. A new
+//     cluster begins at Top.
 //
 // DESIGN.md#upgrade-levels has the reasons, and CONTRIBUTING.md the steps for
 // adding a level.
@@ -56,9 +57,9 @@ const (
 
 	// Top is the highest level that this program knows.
 	Top = Version11
-	// Floor is the lowest level at which a cluster serves. It is the top level of the oldest
+	// MinServing is the lowest level at which a cluster serves. It is the top level of the oldest
 	// release whose nodes may run beside this program.
-	Floor = Version09
+	MinServing = Version09
 )
 
 // FinalizeCommand is the command with which an operator raises a cluster's level. Error messages

@@ -45,12 +45,12 @@ func TestEveryLevelHasACatalogFormatOfItsOwn(t *testing.T) {
 }
 
 func TestFieldWithoutALevelCountsAsTop(t *testing.T) {
-	type Wishes struct {
+	type GroupSettings struct {
 		Replication        int
 		AuditWrites, Novel bool `record:",optional"`
 	}
-	for want, w := range map[Level]Wishes{Base: {Replication: 3}, Tenants: {AuditWrites: true}, Top: {Novel: true}} {
-		if got := OfFields(&struct{ List []Wishes }{[]Wishes{{}, w}}); got != want {
+	for want, w := range map[Level]GroupSettings{Base: {Replication: 3}, Tenants: {AuditWrites: true}, Top: {Novel: true}} {
+		if got := OfFields(&struct{ List []GroupSettings }{[]GroupSettings{{}, w}}); got != want {
 			t.Errorf("%+v has level %d, want %d", w, got, want)
 		}
 	}
@@ -58,12 +58,12 @@ func TestFieldWithoutALevelCountsAsTop(t *testing.T) {
 
 // The readers and writers of these formats know one number each, which they take from the floor. A
 // floor with another number would make them refuse the files of earlier releases.
-func TestFloorKeepsTheFormatsThatHaveOneReader(t *testing.T) {
+func TestMinLevelKeepsTheFormatsThatHaveOneReader(t *testing.T) {
 	for name, want := range map[string]uint64{
 		"aside": 1, "backup lacking": 1, "backup moved": 1, "given-up": 1, "gone": 1, "history-ages": 1,
 		"keyspace state": 3, "kinds": 1, "resolved": 1, "snapshot": 2,
 	} {
-		if got := Floor.Format(name); got != want {
+		if got := MinServing.Format(name); got != want {
 			t.Errorf("the floor has format %d of %q: teach its reader format %d first", got, name, want)
 		}
 	}

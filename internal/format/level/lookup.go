@@ -35,10 +35,10 @@ func OfSetting(name string) (_ Level, listed bool) {
 	return find(func(a *additions) bool { return slices.Contains(a.settings, name) })
 }
 
-// OfKeyspaceOp returns the level that an operation on a keyspace needs, which is at least Floor. op
-// is an mvccwire.Op.
+// OfKeyspaceOp returns the level that an operation on a keyspace needs, which is at least
+// MinServing. op is an mvccwire.Op.
 func OfKeyspaceOp(op byte) (_ Level, listed bool) {
-	for l := Floor; l <= Top && op != 0; l++ {
+	for l := MinServing; l <= Top && op != 0; l++ {
 		if op <= table[l].lastKeyspaceOp {
 			return l, true
 		}
@@ -90,7 +90,7 @@ func OfFormat(name string, number uint64) (_ Level, listed bool) {
 // Format returns the highest version number of a stored format that a cluster at l may write, or 0
 // if it may not write that format at all.
 //
-// The levels above Floor are reached only when the operator finalizes an upgrade. So code that
+// The levels above MinServing are reached only when the operator finalizes an upgrade. So code that
 // writes a format of such a level must get its version number from here. A test fails if the
 // code has such a number as a constant.
 func (l Level) Format(name string) (number uint64) {

@@ -32,7 +32,7 @@ const (
 
 // magicLink begins the stream of a keyspace that follows a source. Its last byte is 3, the newest
 // version of the format.
-var magicLink = "FLKS" + string(rune(level.Floor.Format("keyspace state")))
+var magicLink = "FLKS" + string(rune(level.MinServing.Format("keyspace state")))
 
 // After the magic, a stream is a sequence of frames, one for each item. These are their types.
 const (

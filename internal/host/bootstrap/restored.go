@@ -153,9 +153,9 @@ func (r *Refounding) restoredGroup0() catalog.Group {
 	// ReplaceAfter is how long a node may be down before its replicas are replaced, and 0 if they
 	// never are. That may be only the old cluster's default, if version 0.2 or older has
 	// bootstrapped it. A new cluster has another default, so store "never" explicitly in its
-	// settings (Wishes). The setting needs upgrade level 3 (Upgraded).
+	// settings. The setting needs upgrade level 3 (Upgraded).
 	if r.Old.Upgraded && r.Old.ReplaceAfter() == 0 {
-		g.Wishes.ReplaceAfter = catalog.Never
+		g.Settings.ReplaceAfter = catalog.Never
 	}
 	return g
 }

@@ -22,7 +22,7 @@ func CatalogChanged(log *slog.Logger, before, now *catalog.View) {
 // logSettingsAndZones logs the changes of the cluster's settings and of zones. These lines explain
 // the moves of replicas and leaderships that follow.
 func logSettingsAndZones(log *slog.Logger, before, now *catalog.View) {
-	if w := now.Wishes(); !w.Equal(before.Wishes()) { // Wishes returns the cluster's settings
+	if w := now.ClusterSettings(); !w.Equal(before.ClusterSettings()) {
 		compaction := "unset"
 		if p, set := retention.Stored(w); set {
 			compaction = p.String()

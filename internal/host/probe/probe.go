@@ -25,9 +25,9 @@ type Node struct {
 	// TopLevel, if set, is the highest upgrade level that the node claims to support. It makes the
 	// node look like one of an older version.
 	TopLevel level.Level
-	// NoFloor makes the node serve at any upgrade level and raise none by itself, as version 0.9
-	// does. A TopLevel below level.Floor implies it.
-	NoFloor bool
+	// NoMinLevel makes the node serve at any upgrade level and raise none by itself, as version 0.9
+	// does. A TopLevel below level.MinServing implies it.
+	NoMinLevel bool
 	// ClientSocket, if set, opens the sockets from which package server asks the peers for their
 	// status. Otherwise real sockets are used.
 	ClientSocket func() net.PacketConn
@@ -64,12 +64,12 @@ type Node struct {
 	Paused func()
 }
 
-// Floor returns the lowest upgrade level at which the node serves.
-func (n *Node) Floor() level.Level {
-	if n.NoFloor || (n.TopLevel != 0 && n.TopLevel < level.Floor) {
+// MinLevel returns the lowest upgrade level at which the node serves.
+func (n *Node) MinLevel() level.Level {
+	if n.NoMinLevel || (n.TopLevel != 0 && n.TopLevel < level.MinServing) {
 		return 0
 	}
-	return level.Floor
+	return level.MinServing
 }
 
 // RecoveryServer wraps server, so that n.BeforeRecoveryCall runs before each of its handlers. If

@@ -234,9 +234,9 @@ func checkGroup(g *catalog.Group, replicas []Report, source *Report, removed []w
 			return refusal("node %d does not refuse %s yet: stop what still runs, and repeat the command",
 				r.Node, ops.NodePhrase(notRefused))
 		}
-		if g.Name != "" && r.Level < level.Floor {
+		if g.Name != "" && r.Level < level.MinServing {
 			return refusal("node %d is not at upgrade level %d yet: do what `flotilla status` advises, and repeat the command",
-				r.Node, level.Floor)
+				r.Node, level.MinServing)
 		}
 	}
 

@@ -20,7 +20,7 @@ const goneFile = "gone"
 
 // goneFormat returns the version number of the file's format. The file is written below the floor
 // too, since the cluster can rise only after the recovery.
-func goneFormat() uint64 { return level.Floor.Format(goneFile) }
+func goneFormat() uint64 { return level.MinServing.Format(goneFile) }
 
 // goneRecord is the content of goneFile, after a 4-byte checksum. Generation identifies the data
 // directory for which the list was written. A node that has joined its cluster anew has a new
@@ -51,7 +51,7 @@ func StoreGone(dir string, generation wire.Generation, nodes []wire.NodeID) erro
 // givenUpFile is like goneFile, for the directories that were given up as lost disks.
 const givenUpFile = "given-up"
 
-func givenUpFormat() uint64 { return level.Floor.Format(givenUpFile) }
+func givenUpFormat() uint64 { return level.MinServing.Format(givenUpFile) }
 
 // givenUpRecord is the content of givenUpFile. Generation is as in goneRecord.
 type givenUpRecord struct {

@@ -32,13 +32,13 @@ type CatalogNode interface {
 //  4. groupPlan.choose decides where the group comes back from: the surviving replica ("in place"),
 //     the backup, an empty state, or nowhere.
 //
-// A group is a keyspace if its plan has a Keyspace name. A plan may be made below level.Floor, but
-// a keyspace is recovered only once the cluster has reached it.
+// A group is a keyspace if its plan has a Keyspace name. A plan may be made below level.MinServing,
+// but a keyspace is recovered only once the cluster has reached it.
 type Groups struct {
 	At CatalogNode
 	// CompareBackup compares the surviving replicas with the backup. PrepareBackup keeps a
 	// recovered group from superseding a later state in the backup, and reports whether the backup
-	// began a new life (a separate history) for that purpose. Both may be nil.
+	// began a new timeline (a separate history) for that purpose. Both may be nil.
 	CompareBackup ops.CompareBackup
 	PrepareBackup func(ctx context.Context, group wire.GroupID, keptUpTo wire.Index) (bool, error)
 }
@@ -156,8 +156,8 @@ func tagWithGroup(id wire.GroupID, err error) error {
 	return err
 }
 
-// plan plans q.Groups as if the lost nodes were already removed, and the cluster at level.Floor.
-// It fills in all of the reply except Groups.
+// plan plans q.Groups as if the lost nodes were already removed, and the cluster at
+// level.MinServing. It fills in all of the reply except Groups.
 func (gs Groups) plan(ctx context.Context, q ops.LostGroups) (plans []*groupPlan, reply ops.GroupPlans, _ error) {
 	v := withLostDisks(gs.At.View(), q.Disks)
 	gone := union(q.Gone, removedNodes(v))
@@ -219,10 +219,10 @@ func nodesWithoutAnswer(nodes []wire.NodeID, answers map[wire.NodeID]ReplicaRepo
 }
 
 // anticipateRemoval changes the reports in answers to what they will be once the nodes in gone are
-// removed, and the cluster has reached level.Floor.
+// removed, and the cluster has reached level.MinServing.
 func anticipateRemoval(answers map[wire.NodeID]ReplicaReport, gone []wire.NodeID) {
 	for n, a := range answers {
-		a.Report.Level = max(a.Report.Level, level.Floor)
+		a.Report.Level = max(a.Report.Level, level.MinServing)
 		a.Report.Removed = gone
 		a.Report.Connected = nil
 		answers[n] = a
@@ -355,18 +355,18 @@ func (gs Groups) compareWithBackup(ctx context.Context, plans []*groupPlan, repl
 // per second.
 const minBump = 100_000
 
-// isNewerThanEarlierLife reports whether the survivors are newer than the backup's copy, although
-// that copy may have the longer log.
+// isNewerThanEarlierTimeline reports whether the survivors are newer than the backup's copy,
+// although that copy may have the longer log.
 //
 // This can happen after a previous recovery that did not use the copy. That recovery began a new
-// life of the backup. If the keyspace has not been uploaded to the new life since, its only copy is
-// in the earlier life (Earlier), and is outdated.
+// timeline of the backup. If the keyspace has not been uploaded to the new timeline since, its only
+// copy is in the earlier timeline (Earlier), and is outdated.
 //
 // The sign of such a recovery is that the survivors' revision is more than minBump above the
 // copy's. The sign is not trusted if the copy is of another group, if an unreadable object may have
 // later changes (Doubt), or if the keyspace takes its revisions from another keyspace that it
 // follows.
-func (p *groupPlan) isNewerThanEarlierLife() bool {
+func (p *groupPlan) isNewerThanEarlierTimeline() bool {
 	b := &p.Backup
 	revisionHasJumped := p.Revision > b.Revision+minBump
 	canTrustRevision := b.Group == p.Group && b.Doubt == "" && !p.Follows
@@ -407,7 +407,7 @@ func (p *groupPlan) hasLostSuccessor() bool {
 // choose sets p.From, which says what a group without a quorum is recovered from. FromNothing means
 // that it cannot be recovered, and p.err then says why.
 func (p *groupPlan) choose(v *catalog.View, withoutBackup bool) {
-	if p.isNewerThanEarlierLife() {
+	if p.isNewerThanEarlierTimeline() {
 		p.Backup = ops.BackupCopy{}
 	}
 	// A restored group has a new id, to which only a name or a route leads its clients. Any other
@@ -529,6 +529,6 @@ func (p *groupPlan) leaveChoiceToOperator() error {
 	return refusal(
 		"the lost nodes had replaced it, but node %d may have writes to the old keyspace that the backup lacks; "+
 			"`flotilla keyspace restore %s --life %s --as NAME` gives the new one; %s",
-		p.Source, p.Keyspace, p.Backup.Life, getOld,
+		p.Source, p.Keyspace, p.Backup.Timeline, getOld,
 	)
 }

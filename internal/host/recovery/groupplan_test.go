@@ -159,7 +159,7 @@ func TestWhichGroupsANodeRecovers(t *testing.T) {
 		withoutBackup     bool
 		elected, done     groups
 		problem           string
-		newLives          int
+		newTimelines      int
 	}{
 		"all": {edit: none, elected: groups{1, 2, 3}, done: groups{1, 2, 3}},
 		"a broken replica": {
@@ -188,11 +188,11 @@ func TestWhichGroupsANodeRecovers(t *testing.T) {
 		},
 		"an own machine":    {edit: only(1, func(r *ReplicaReport) { r.Machine = machinestate.OwnMachine }), elected: groups{1, 2, 3}, done: groups{1, 2, 3}},
 		"the backup's":      {edit: none, ahead: true, elected: groups{1, 3}, done: groups{1, 3}, problem: "the backup has more"},
-		"given up":          {edit: none, ahead: true, withoutBackup: true, elected: groups{1, 2, 3}, done: groups{1, 2, 3}, newLives: 1},
+		"given up":          {edit: none, ahead: true, withoutBackup: true, elected: groups{1, 2, 3}, done: groups{1, 2, 3}, newTimelines: 1},
 		"unreadable":        {edit: none, unreadable: true, problem: "cannot be read"},
-		"unreadable, known": {edit: none, unreadable: true, withoutBackup: true, elected: groups{1, 2, 3}, done: groups{1, 2, 3}, newLives: 1},
+		"unreadable, known": {edit: none, unreadable: true, withoutBackup: true, elected: groups{1, 2, 3}, done: groups{1, 2, 3}, newTimelines: 1},
 		"below the floor": {
-			edit:    func(_ wire.GroupID, r *ReplicaReport) { r.Report.Level = level.Floor - 1 },
+			edit:    func(_ wire.GroupID, r *ReplicaReport) { r.Report.Level = level.MinServing - 1 },
 			elected: groups{1},
 			done:    groups{1},
 			problem: "not at upgrade level",
@@ -200,7 +200,7 @@ func TestWhichGroupsANodeRecovers(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			const shipped = 5e12 // ahead of the bubble's clock
-			n, newLives := newLastNode(3, c.edit), 0
+			n, newTimelines := newLastNode(3, c.edit), 0
 			d := Groups{At: n}
 			d.CompareBackup = func(context.Context, []ops.Remains) (ops.BackupComparison, error) {
 				if c.unreadable {
@@ -211,7 +211,7 @@ func TestWhichGroupsANodeRecovers(t *testing.T) {
 				}, nil
 			}
 			d.PrepareBackup = func(context.Context, wire.GroupID, wire.Index) (bool, error) {
-				newLives++
+				newTimelines++
 				return true, nil
 			}
 
@@ -236,8 +236,8 @@ func TestWhichGroupsANodeRecovers(t *testing.T) {
 				(mvccwire.Decode(first[1:], fields[:], nil) != nil || fields[1] <= shipped) {
 				t.Errorf("%s: the keyspace goes on at revision %d", name, fields[1])
 			}
-			if len(reply.Groups) != 3 || newLives != c.newLives {
-				t.Errorf("%s: %d groups, and %d new lives of the backup", name, len(reply.Groups), newLives)
+			if len(reply.Groups) != 3 || newTimelines != c.newTimelines {
+				t.Errorf("%s: %d groups, and %d new lives of the backup", name, len(reply.Groups), newTimelines)
 			}
 		})
 	}
@@ -245,7 +245,7 @@ func TestWhichGroupsANodeRecovers(t *testing.T) {
 
 // The backup has the keyspace under the name that it had before it was set aside and resumed. To
 // prefer that copy would delete a keyspace that is in use.
-func TestAKeyspaceThatWasResumedBelowTheFloorStays(t *testing.T) {
+func TestAKeyspaceThatWasResumedBelowMinLevelStays(t *testing.T) {
 	n := newLastNode(2, func(wire.GroupID, *ReplicaReport) {})
 	n.view.Groups[2].Name, n.view.Groups[2].FormerName = "shop"+catalog.ReplacedSuffix(2), "shop"
 	page, err := Groups{At: n, CompareBackup: func(context.Context, []ops.Remains) (ops.BackupComparison, error) {

@@ -99,10 +99,11 @@ func (gs Groups) recover(ctx context.Context, q ops.LostGroups) ([]*groupPlan, o
 // error of each plan that would lose such writes, or that cannot be carried out in place.
 //
 // If the operator accepts the loss (withoutBackup), it calls PrepareBackup instead. That begins a
-// new life, which is a separate history in the backup's bucket, so the old writes stay there. The
-// plan's NewIncarnation reports it. readFailure says why the backup could not be read, or is empty.
+// new timeline, which is a separate history in the backup's bucket, so the old writes stay there.
+// The plan's NewIncarnation reports it. readFailure says why the backup could not be read, or is
+// empty.
 func (gs Groups) protectBackup(ctx context.Context, plans []*groupPlan, withoutBackup bool, readFailure string) {
-	var prepared, newLife bool
+	var prepared, newTimeline bool
 	var prepareErr error
 	for _, p := range plans {
 		switch {
@@ -122,10 +123,10 @@ func (gs Groups) protectBackup(ctx context.Context, plans []*groupPlan, withoutB
 		default:
 			// Keep the backup from being superseded.
 			if !prepared { // One new life serves all groups, and so does one failure.
-				newLife, prepareErr = gs.PrepareBackup(ctx, p.Group, p.KeptUpTo)
-				prepared = newLife || prepareErr != nil
+				newTimeline, prepareErr = gs.PrepareBackup(ctx, p.Group, p.KeptUpTo)
+				prepared = newTimeline || prepareErr != nil
 			}
-			p.NewIncarnation = newLife
+			p.NewIncarnation = newTimeline
 			if prepareErr != nil {
 				p.err = prepareErr
 			}
@@ -143,7 +144,8 @@ func (gs Groups) mustPrepareBackup(p *groupPlan, readFailure string) bool {
 	if !compared {
 		return true
 	}
-	// A copy in an earlier life is safe, because the recovered group does not write to that life.
+	// A copy in an earlier timeline is safe, because the recovered group does not write to that
+	// timeline.
 	return p.Backup.Ahead && !p.Backup.Earlier
 }
 

@@ -25,8 +25,8 @@ const (
 	// refusalTimeout is how long a reason to refuse the recovery must persist before it is
 	// reported. For example, a node that has just died still looks connected for a moment.
 	refusalTimeout = 2 * time.Second
-	// floorTimeout is how long Run waits for a cluster to rise to level.Floor.
-	floorTimeout = 10 * time.Second
+	// minLevelTimeout is how long Run waits for a cluster to rise to level.MinServing.
+	minLevelTimeout = 10 * time.Second
 )
 
 var codec = record.Codec{Limits: record.Limits{"nodes": 4096, "spent": 1 << 62}, SkipUnknown: true}
@@ -102,16 +102,16 @@ func Plan(ctx context.Context, director Node, q ops.LostNodes) (ops.Recovery, er
 //
 // It also gives up the directories of the nodes q.Disks, and returns once those nodes have joined.
 //
-// A cluster below level.Floor rises to it by itself once the lost nodes are removed. Run waits a
-// while for that, so that the data groups are planned by the rules under which they are recovered,
-// and so that the catalog can list the lost nodes (canListGone).
+// A cluster below level.MinServing rises to it by itself once the lost nodes are removed. Run waits
+// a while for that, so that the data groups are planned by the rules under which they are
+// recovered, and so that the catalog can list the lost nodes (canListGone).
 func Run(ctx context.Context, director Node, q ops.LostNodes) (ops.Recovery, error) {
 	// Sort the nodes, and drop duplicates.
 	q.Nodes, q.Disks = union(q.Nodes), union(q.Disks)
-	begun := false           // a step has been carried out
-	removedByCommit := false // some step was a Step.Remove, so group 0 has kept its quorum
-	forced := false          // some step was a forced election
-	var floorDue time.Time   // until when Run waits for the floor, once it has begun to
+	begun := false            // a step has been carried out
+	removedByCommit := false  // some step was a Step.Remove, so group 0 has kept its quorum
+	forced := false           // some step was a forced election
+	var minLevelDue time.Time // until when Run waits for the floor, once it has begun to
 	for {
 		step, reports, err := decide(ctx, director, q)
 		removedByCommit = removedByCommit || step.Remove
@@ -122,11 +122,11 @@ func Run(ctx context.Context, director Node, q ops.LostNodes) (ops.Recovery, err
 		if err != nil && !begun {
 			return ops.Recovery{}, err // nothing has been changed
 		}
-		if step.Done && floorDue.IsZero() {
-			floorDue = floorDeadline(ctx)
+		if step.Done && minLevelDue.IsZero() {
+			minLevelDue = minLevelDeadline(ctx)
 		}
-		awaitsFloor := slices.ContainsFunc(reports, isBelowFloor) && time.Now().Before(floorDue)
-		if step.Done && !awaitsFloor {
+		awaitsMinLevel := slices.ContainsFunc(reports, isBelowMinLevel) && time.Now().Before(minLevelDue)
+		if step.Done && !awaitsMinLevel {
 			// Tests can crash the process at this point.
 			crashpoint.Here(crashpoint.RecoveryCatalogBack)
 			q.WithQuorum = q.WithQuorum && !forced
@@ -147,12 +147,12 @@ func Run(ctx context.Context, director Node, q ops.LostNodes) (ops.Recovery, err
 	}
 }
 
-func isBelowFloor(r Report) bool { return r.Level < level.Floor }
+func isBelowMinLevel(r Report) bool { return r.Level < level.MinServing }
 
-// floorDeadline returns when a wait for the floor ends that begins now. It leaves half of the time
-// of ctx for the summary.
-func floorDeadline(ctx context.Context) time.Time {
-	wait := floorTimeout
+// minLevelDeadline returns when a wait for the floor ends that begins now. It leaves half of the
+// time of ctx for the summary.
+func minLevelDeadline(ctx context.Context) time.Time {
+	wait := minLevelTimeout
 	if end, ok := ctx.Deadline(); ok {
 		wait = min(wait, time.Until(end)/2)
 	}

@@ -14,7 +14,7 @@ import (
 // not replaced while both are down.
 func outageObserver() func(second int64, down ...wire.NodeID) placement.Conditions {
 	v, a := fiveNodes(), Absences{}
-	v.Groups[0].Wishes.ReplaceAfter = 100
+	v.Groups[0].Settings.ReplaceAfter = 100
 	return func(second int64, down ...wire.NodeID) placement.Conditions {
 		return a.Observe(v, func(n wire.NodeID) bool { return !slices.Contains(down, n) }, time.Unix(second, 0))
 	}

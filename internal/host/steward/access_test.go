@@ -88,7 +88,7 @@ func TestBindingsLeaveRoomForEmergencies(t *testing.T) {
 
 func TestTurnoverLeavesRoomForEmergencies(t *testing.T) {
 	one := catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: "100000", Until: wire.MaxNumber}
-	packed := catalog.View{Groups: []catalog.Group{{}}, Upgraded: true, Finalized: level.Floor}
+	packed := catalog.View{Groups: []catalog.Group{{}}, Upgraded: true, Finalized: level.MinServing}
 	packed, _, err := packed.After(1, []catalog.Command{{Index: 1, Data: catalog.Revoke{Revocation: one}.Append(nil)}})
 	must(t, err)
 	page := packed.ClusterAccess().RevokedNames
@@ -97,7 +97,7 @@ func TestTurnoverLeavesRoomForEmergencies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, m := newTestSteward(t)
 		s.cfg.Keyspaces = someKeyspaces{}
-		m.view.Upgraded, m.view.Finalized = true, level.Floor
+		m.view.Upgraded, m.view.Finalized = true, level.MinServing
 		m.view.Names = []catalog.Keyspace{{Name: "a", Group: 1}}
 		m.view.Groups[0].Access.RevokedNames, m.view.Groups[1].Name = crowded, "a"
 		ctx, a := t.Context(), s.Admin()

@@ -266,8 +266,8 @@ func placementChange(v *catalog.View, id wire.GroupID, voters, learners []wire.N
 		}
 	}
 
-	// Wishes are the group's settings. A ReadReplicas of 0 prescribes no number of learners.
-	if n := g.Wishes.ReadReplicas; n > 0 && len(learners) != int(n) {
+	// Settings are the group's settings. A ReadReplicas of 0 prescribes no number of learners.
+	if n := g.Settings.ReadReplicas; n > 0 && len(learners) != int(n) {
 		return nil, &wire.Error{
 			Code:   wire.CodeConflict,
 			Group:  id,
@@ -378,7 +378,7 @@ func (a *Admin) decideAndProposeResult(
 	decide func(*catalog.View) (catalog.Change, error),
 	use func(catalog.Result),
 ) error {
-	if err := a.CheckFloor(ctx); err != nil {
+	if err := a.CheckMinLevel(ctx); err != nil {
 		return err
 	}
 	return a.decideAndProposeAtAnyLevel(ctx, decide, use)

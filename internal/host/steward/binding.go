@@ -82,7 +82,7 @@ func (a *Admin) ForgetKeyspaceName(ctx context.Context, name string) error {
 	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
 		return err
 	}
-	if _, exists := a.s.cfg.Meta.View().NameHolder(name); exists {
+	if _, exists := a.s.cfg.Meta.View().NameOwner(name); exists {
 		return conflictError("keyspace %s exists: only the name of a deleted keyspace can be forgotten", name)
 	}
 	if err := checkSpareRevocations(a.s.cfg.Meta.View()); err != nil {

@@ -24,7 +24,7 @@ func (a *Admin) changeByName(ctx context.Context, name string, change func(wire.
 
 	for {
 		err := change(id)
-		holder, hasMoved := a.NextHolder(name, id)
+		holder, hasMoved := a.NextOwner(name, id)
 		if !hasMoved || wire.CodeOf(err) == wire.CodeUnknownOutcome {
 			return err
 		}
@@ -32,9 +32,9 @@ func (a *Admin) changeByName(ctx context.Context, name string, change func(wire.
 	}
 }
 
-// NextHolder returns the group that has got name after the group id, unless that is another tenant
+// NextOwner returns the group that has got name after the group id, unless that is another tenant
 // than the operator has seen.
-func (a *Admin) NextHolder(name string, id wire.GroupID) (_ wire.GroupID, found bool) {
+func (a *Admin) NextOwner(name string, id wire.GroupID) (_ wire.GroupID, found bool) {
 	v := a.s.cfg.Meta.View()
 	holder, found := v.Keyspace(name)
 	return holder, found && holder != id && a.seen.Check(v, name, holder) == nil

@@ -29,7 +29,7 @@ func (d *deadMembers) observe(v *catalog.View, c *placement.Conditions, now time
 	if d.emptySince == nil {
 		d.emptySince = map[wire.NodeID]time.Time{}
 	}
-	removeAfter := time.Duration(v.Wishes().RemoveAfter) * time.Second
+	removeAfter := time.Duration(v.ClusterSettings().RemoveAfter) * time.Second
 	for _, n := range dispensable {
 		if _, known := d.emptySince[n]; !known {
 			d.emptySince[n] = now
@@ -45,14 +45,14 @@ func (d *deadMembers) observe(v *catalog.View, c *placement.Conditions, now time
 // so this node reaches a quorum of group 0, and no node reaches them. There are none during a
 // shared outage, whose nodes are expected back.
 func dispensableMembers(v *catalog.View, c *placement.Conditions) (nodes []wire.NodeID) {
-	if v.Wishes().RemoveAfter == 0 || len(c.Absent) == 0 || len(c.Held(v)) > 0 {
+	if v.ClusterSettings().RemoveAfter == 0 || len(c.Absent) == 0 || len(c.Held(v)) > 0 {
 		return nil
 	}
 	for _, id := range c.Absent {
 		// A listed node has never started, and a leaving one is being removed already.
 		n, _ := v.Topology.Find(id)
 		stays := n.State == catalog.NodeActive || n.State == catalog.NodeDraining
-		if stays && !slices.Contains(v.Wishes().Maintenance, id) && holdsNothing(v, id, c.Down) {
+		if stays && !slices.Contains(v.ClusterSettings().Maintenance, id) && holdsNothing(v, id, c.Down) {
 			nodes = append(nodes, id)
 		}
 	}

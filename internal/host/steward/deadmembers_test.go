@@ -29,9 +29,9 @@ func TestDeadMemberIsRemovedOnceItHasHeldNothingForLongEnough(t *testing.T) {
 			edit: func(v *catalog.View) { v.Groups[1].Lost = ids{2} }, down: ids{3, 6}, dueAt: 210,
 		},
 		"a shared outage":     {edit: func(v *catalog.View) { v.Groups[1].Left = nil }, down: ids{2, 3, 6}, dueAt: 210},
-		"remove-after off":    {edit: func(v *catalog.View) { v.Groups[0].Wishes.RemoveAfter = 0 }},
-		"replace-after off":   {edit: func(v *catalog.View) { v.Groups[0].Wishes.ReplaceAfter = catalog.Never }},
-		"maintenance":         {edit: func(v *catalog.View) { v.Groups[0].Wishes.Maintenance = ids{6} }},
+		"remove-after off":    {edit: func(v *catalog.View) { v.Groups[0].Settings.RemoveAfter = 0 }},
+		"replace-after off":   {edit: func(v *catalog.View) { v.Groups[0].Settings.ReplaceAfter = catalog.Never }},
+		"maintenance":         {edit: func(v *catalog.View) { v.Groups[0].Settings.Maintenance = ids{6} }},
 		"it never started":    {edit: func(v *catalog.View) { v.Topology.Nodes[5].State = catalog.NodeListed }},
 		"it has a replica":    {edit: func(v *catalog.View) { v.Groups[1].Members.Learners = ids{6} }},
 		"it is to get one":    {edit: func(v *catalog.View) { v.Groups[1].Voters = ids{1, 2, 6} }},
@@ -39,7 +39,7 @@ func TestDeadMemberIsRemovedOnceItHasHeldNothingForLongEnough(t *testing.T) {
 	} {
 		c := newWatchedCluster()
 		c.join()
-		c.view.Groups[0].Wishes.RemoveAfter = 100
+		c.view.Groups[0].Settings.RemoveAfter = 100
 		c.view.Groups[1].Left = []catalog.Since{{Node: 6, Index: 9}}
 		if row.edit != nil {
 			row.edit(c.view)

@@ -58,8 +58,8 @@ type Observation struct {
 
 	// dueForRemoval are the dead members that have held nothing for the time of remove-after.
 	dueForRemoval []wire.NodeID
-	// belowFloor says that the node must delete no group, because it does not serve yet.
-	belowFloor bool
+	// belowMinLevel says that the node must delete no group, because it does not serve yet.
+	belowMinLevel bool
 }
 
 // Decision is what a node has to do now.
@@ -91,7 +91,7 @@ func Decide(o *Observation) Decision {
 		// A group is deleted in two steps: it is closed through its own log, and then deleted in
 		// the catalog. The node that closed it may have failed since, so every replica proposes the
 		// second step.
-		if g, found := o.View.FindGroup(r.Group); r.Closed && found && !g.Deleted && !o.belowFloor {
+		if g, found := o.View.FindGroup(r.Group); r.Closed && found && !g.Deleted && !o.belowMinLevel {
 			deletion := Propose{catalog.DeleteGroup{ID: r.Group}}
 			d.Tasks = append(d.Tasks, groupTask(r.Group, "finish the deletion", deletion))
 		}

@@ -51,7 +51,7 @@
 //	binding.go             keeping clients with their keyspace when trust changes
 //	settings.go            reading and changing settings; dryrun.go: the checks of a change alone
 //	upgrade.go             raising the upgrade level
-//	floor.go               raising it without the operator, to the lowest at which a node serves
+//	minlevel.go               raising it without the operator, to the lowest at which a node serves
 //	machineversion.go      raising the version of the program's own machines
 //	levelcheck.go          refusing what needs a higher level
 //

@@ -19,13 +19,13 @@ func (a *Admin) AddFollower(ctx context.Context, f catalog.AddFollower) error {
 // ReleaseFollower records that the follower with this life has no data of the tenants erased. It
 // returns the deleted tenants that were recorded for it before. It is exported for flotilla's own
 // packages.
-func (a *Admin) ReleaseFollower(ctx context.Context, life uint64, erased []uint64) (orphans []uint64, _ error) {
+func (a *Admin) ReleaseFollower(ctx context.Context, historyHash uint64, erased []uint64) (orphans []uint64, _ error) {
 	err := a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) {
-		orphans = v.Orphans(life)
+		orphans = v.Orphans(historyHash)
 		if len(orphans) == 0 || len(erased) == 0 {
 			return nil, nil
 		}
-		return catalog.ReleaseFollower{Life: life, Tenants: erased}, nil
+		return catalog.ReleaseFollower{HistoryHash: historyHash, Tenants: erased}, nil
 	})
 	return orphans, err
 }

@@ -176,9 +176,9 @@ func (a *Admin) FindKeyspace(ctx context.Context, name string) (wire.GroupID, er
 	return a.find(ctx, name, (*catalog.View).Keyspace)
 }
 
-// FindNameHolder is like FindKeyspace, but also finds a keyspace that is being imported.
-func (a *Admin) FindNameHolder(ctx context.Context, name string) (wire.GroupID, error) {
-	return a.find(ctx, name, (*catalog.View).NameHolder)
+// FindNameOwner is like FindKeyspace, but also finds a keyspace that is being imported.
+func (a *Admin) FindNameOwner(ctx context.Context, name string) (wire.GroupID, error) {
+	return a.find(ctx, name, (*catalog.View).NameOwner)
 }
 
 // find catches up with group 0, and then calls lookup to find the keyspace's name in the catalog.
@@ -243,7 +243,7 @@ func (a *Admin) CheckCanCreateKeyspace(ctx context.Context, name string, p catal
 	// decideCurrent catches up and checks again if the function returns an error or no command. The
 	// CreateGroup is returned only to avoid that second check, and is never proposed.
 	_, err := a.decideCurrent(ctx, func(v *catalog.View) (catalog.Change, error) {
-		if id, taken := v.NameHolder(name); taken {
+		if id, taken := v.NameOwner(name); taken {
 			return nil, nameTaken(name, id)
 		}
 		if err := a.admitName(v, name, p); err != nil {

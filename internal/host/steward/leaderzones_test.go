@@ -12,7 +12,7 @@ import (
 // to 5 are in that zone, and node 3, the preferred leader, is down.
 func ledFromAfar(id wire.GroupID) *Observation {
 	g := catalog.Group{ID: id, Voters: []wire.NodeID{1, 2, 3, 4, 5}, Leader: 3}.Founded()
-	meta := catalog.Group{Wishes: catalog.Wishes{LeaderZones: []string{"near"}}}
+	meta := catalog.Group{Settings: catalog.GroupSettings{LeaderZones: []string{"near"}}}
 	v := &catalog.View{Groups: []catalog.Group{meta, g}}
 	for i, zone := range []string{"far", "far", "near", "near", "near"} {
 		node := catalog.Node{ID: wire.NodeID(i + 1), State: catalog.NodeActive, Zone: zone}
@@ -67,9 +67,9 @@ func TestLeaderReturnsToItsZonesWithoutThePreferredNode(t *testing.T) {
 		{"the leader is new", func(o *Observation) { o.Replicas[0].Settled = false }, 0, true},
 		{"the zone is down", func(o *Observation) { o.Alive = allBut(3, 4, 5) }, 0, false},
 		{"the leader is in the zone", func(o *Observation) { o.Self = 5 }, 0, false},
-		{"no zones are set", func(o *Observation) { o.View.Groups[0].Wishes.LeaderZones = nil }, 0, false},
+		{"no zones are set", func(o *Observation) { o.View.Groups[0].Settings.LeaderZones = nil }, 0, false},
 		{"the group has its own zones", func(o *Observation) {
-			o.View.Groups[1].Wishes.LeaderZones = []string{"far"}
+			o.View.Groups[1].Settings.LeaderZones = []string{"far"}
 		}, 0, false},
 		{"the leader is the preferred one", func(o *Observation) {
 			o.View.Groups[1].Leader = 1

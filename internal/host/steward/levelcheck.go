@@ -16,10 +16,10 @@ var errNeedsUpgrade = &wire.Error{
 	Detail: "the cluster is at an upgrade level that this version does not know: upgrade this node's program, then join",
 }
 
-// errOlderThanFloor refuses such a node at any level of the cluster, since its peers would.
-var errOlderThanFloor = &wire.Error{
+// errOlderThanMinLevel refuses such a node at any level of the cluster, since its peers would.
+var errOlderThanMinLevel = &wire.Error{
 	Code:   wire.CodeConflict,
-	Detail: "the cluster takes no node older than flotilla " + level.Floor.Release() + ": upgrade this node's program, then join",
+	Detail: "the cluster takes no node older than flotilla " + level.MinServing.Release() + ": upgrade this node's program, then join",
 }
 
 // RequireLevel returns nil once this node knows that the cluster's level is at least needed. what

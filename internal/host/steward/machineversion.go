@@ -83,8 +83,8 @@ func checkJoinerVersion(v *catalog.View, version string) error {
 			"the cluster is at machine version %d, and this program knows %d: run the newer program, then join",
 			required, known)}
 	}
-	if catalog.LevelOfVersion(version) < level.Floor {
-		return errOlderThanFloor
+	if catalog.LevelOfVersion(version) < level.MinServing {
+		return errOlderThanMinLevel
 	}
 	if v.Bars(version) {
 		return errNeedsUpgrade

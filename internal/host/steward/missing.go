@@ -54,7 +54,7 @@ func (a *Admin) SettleMissing(ctx context.Context, keyspace string, names ...str
 
 // SettingOf returns the value that the named setting has in the keyspace's settings w, as the text
 // that Admin.SetKeyspace takes. It is empty if there is no such setting.
-func SettingOf(w catalog.Wishes, name string) string {
+func SettingOf(w catalog.GroupSettings, name string) string {
 	s := settings.Keyspace.Find(name)
 	if s == nil {
 		return ""

@@ -135,13 +135,13 @@ func (s *Steward) newNamedGroup(v *catalog.View, name string, spec GroupSpec) (c
 	if err := replicationSetting().Set(v, &g, spec.replication()); err != nil {
 		return nil, err
 	}
-	create, err := s.newGroupOfSize(v, spec.Kind, g.Wishes.Replication)
+	create, err := s.newGroupOfSize(v, spec.Kind, g.Settings.Replication)
 	if err != nil {
 		return nil, err
 	}
 	create.PlainName = name
 	create.At = time.Now().UnixMilli()
-	create.Replication = g.Wishes.Replication
+	create.Replication = g.Settings.Replication
 	create.Leader = s.firstUp(append([]wire.NodeID{create.Leader}, create.Voters...))
 	return create, nil
 }
@@ -157,7 +157,7 @@ func (a *Admin) applySpec(ctx context.Context, id wire.GroupID, spec GroupSpec) 
 			Group:  id,
 			Detail: fmt.Sprintf("%q exists with the kind %q", g.PlainName, g.Kind),
 		}
-	case int(g.Wishes.Replication) == spec.Replicas:
+	case int(g.Settings.Replication) == spec.Replicas:
 		return nil
 	}
 	return a.set(ctx, id, replicationSetting(), spec.replication())

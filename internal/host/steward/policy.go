@@ -30,12 +30,12 @@ func (a *Admin) AdmitPolicy(ctx context.Context, name string, p catalog.Policy) 
 	}
 
 	p.Access.Authorities = slices.Compact(slices.Sorted(slices.Values(p.Access.Authorities)))
-	p.Wishes = attainable(a.s.cfg.Meta.View(), p.Wishes)
+	p.Settings = attainable(a.s.cfg.Meta.View(), p.Settings)
 	return &p, a.bindBeforeTrust(ctx, name, cas)
 }
 
 // attainable returns those of a keyspace's settings that SetKeyspace would accept.
-func attainable(v *catalog.View, wanted catalog.Wishes) catalog.Wishes {
+func attainable(v *catalog.View, wanted catalog.GroupSettings) catalog.GroupSettings {
 	g := catalog.Group{ID: wire.MaxNumber, Name: "successor"}
 	for _, s := range settings.Keyspace.All() {
 		next, value := g, s.ShowIn(wanted)
@@ -43,5 +43,5 @@ func attainable(v *catalog.View, wanted catalog.Wishes) catalog.Wishes {
 			g = next
 		}
 	}
-	return g.Wishes
+	return g.Settings
 }

@@ -49,7 +49,7 @@ func (a *Admin) Reuse(ctx context.Context, name string, o protocol.ReuseOptions)
 	if err != nil {
 		return reused, err
 	}
-	if holder, isTaken := v.NameHolder(name); isTaken {
+	if holder, isTaken := v.NameOwner(name); isTaken {
 		return reused, nameTaken(name, holder)
 	}
 
@@ -96,7 +96,7 @@ func (a *Admin) lift(ctx context.Context, v *catalog.View, name string, o protoc
 // own packages.
 func (a *Admin) CheckName(name string, p catalog.Provenance) error {
 	v := a.s.cfg.Meta.View()
-	if _, isTaken := v.NameHolder(name); isTaken {
+	if _, isTaken := v.NameOwner(name); isTaken {
 		return nil
 	}
 	return a.admitName(v, name, p)
@@ -131,7 +131,7 @@ func (a *Admin) admitName(v *catalog.View, name string, p catalog.Provenance) er
 // tenant id that the keyspace keeps, or 0 if it gets a new one, and notes for the operator.
 func (a *Admin) admitNameAgain(ctx context.Context, name string, p catalog.Provenance) (returning uint64, notes []string, err error) {
 	v := a.s.cfg.Meta.View()
-	if _, isTaken := v.NameHolder(name); isTaken {
+	if _, isTaken := v.NameOwner(name); isTaken {
 		return 0, nil, nil
 	}
 	r := certauth.ReservationOf(v, name)

@@ -121,7 +121,7 @@ func TestOfTwoAddressesForANewNodeOneIsRefused(t *testing.T) {
 
 func TestSuccessorBringsNoSettingsToANameThatWasFreed(t *testing.T) {
 	s, m, live, successor := stewardDuringARestore(t)
-	m.mustApply(t, catalog.SetWishes{ID: live.ID, Wishes: catalog.Wishes{AuditWrites: true}})
+	m.mustApply(t, catalog.SetGroupSettings{ID: live.ID, Settings: catalog.GroupSettings{AuditWrites: true}})
 	m.mustApply(t, catalog.PrepareSwap{ID: successor.ID, Name: "a"})
 	m.mustApply(t, catalog.SetAside{ID: live.ID, Name: "a", NewName: "a-aside", Until: catalog.Forever})
 

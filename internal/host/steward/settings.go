@@ -61,24 +61,24 @@ func (a *Admin) show(id wire.GroupID) map[string]string {
 }
 
 // set changes the setting s of group id. It takes a copy of the group from the catalog, has s parse
-// value into that copy, and proposes the resulting Wishes to group 0.
+// value into that copy, and proposes the resulting GroupSettings to group 0.
 //
 // It proposes only a value that is valid and changes something.
 func (a *Admin) set(ctx context.Context, id wire.GroupID, s *settings.Setting, value string) error {
 	return a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) {
 		g, _ := v.FindGroup(id)
-		was := g.Wishes
+		was := g.Settings
 		if err := s.Set(v, &g, value); err != nil {
 			return nil, err
 		}
-		if g.Wishes.Equal(was) {
+		if g.Settings.Equal(was) {
 			return nil, nil
 		}
 		if err := settings.CheckLength(v, &g); err != nil {
 			return nil, err
 		}
 		// requireSetting fails if the cluster's upgrade level is too low for this setting.
-		return catalog.SetWishes{ID: id, Was: was, Wishes: g.Wishes}, requireSetting(v, s)
+		return catalog.SetGroupSettings{ID: id, Was: was, Settings: g.Settings}, requireSetting(v, s)
 	})
 }
 

@@ -29,7 +29,7 @@ func fiveNodes() *catalog.View {
 
 func TestNodeIsOverdueOnlyAfterAnUnbrokenAbsence(t *testing.T) {
 	v, a := fiveNodes(), Absences{}
-	v.Groups[0].Wishes.ReplaceAfter = 60
+	v.Groups[0].Settings.ReplaceAfter = 60
 	for _, step := range []struct {
 		second        int
 		down, overdue []wire.NodeID

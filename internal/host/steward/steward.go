@@ -33,10 +33,10 @@ type Config struct {
 	// Administrable returns an error if this node must not act for the cluster, because it has
 	// heard of an epoch that its catalog does not have yet.
 	Administrable func() error
-	// BelowFloor reports whether the node must not serve, because the cluster has yet to reach
-	// level.Floor. CheckFloor then waits briefly, and returns the refusal. Both may be nil.
-	BelowFloor func() bool
-	CheckFloor func(context.Context) error
+	// BelowMinLevel reports whether the node must not serve, because the cluster has yet to reach
+	// level.MinServing. CheckMinLevel then waits briefly, and returns the refusal. Both may be nil.
+	BelowMinLevel func() bool
+	CheckMinLevel func(context.Context) error
 	// Base returns the point at which a joining node's log of group 0 is to begin, if that node
 	// starts with the catalog view. It fails if the log was compacted beyond view, or the
 	// membership is changing.
@@ -153,8 +153,8 @@ type Steward struct {
 	witnesses witnesses
 	// waiting has the nodes whose new data directory this member has not admitted.
 	waiting waitingList
-	// floorFailure is why the last attempt of ReachFloor has failed.
-	floorFailure atomic.Pointer[error]
+	// minLevelFailure is why the last attempt of ReachMinLevel has failed.
+	minLevelFailure atomic.Pointer[error]
 	// balancedVersion is the latest version of the topology for which a plan found nothing to move.
 	// conditions are the nodes' conditions at that time. absences tracks how long each node has
 	// been down, and successors which nodes have joined meanwhile. Only Run uses these fields.
@@ -290,7 +290,7 @@ func (s *Steward) observe() *Observation {
 		CanReplaceDisk: s.cfg.Replace != nil,
 		Bulk:           placement.BulkIfLarge,
 		Balanced:       s.balancedVersion,
-		belowFloor:     s.belowFloor(),
+		belowMinLevel:  s.belowMinLevel(),
 	}
 	s.mu.Lock()
 	o.Planning = s.plannedThisTick || s.mu.schedule.Running(PlanKey())

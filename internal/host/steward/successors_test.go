@@ -21,7 +21,7 @@ type watchedCluster struct {
 
 func newWatchedCluster() *watchedCluster {
 	c := &watchedCluster{s: New(Config{Self: 1, Silence: time.Second}), view: fiveNodes()}
-	c.view.Groups[0].Wishes.ReplaceAfter = 900
+	c.view.Groups[0].Settings.ReplaceAfter = 900
 	for i := range c.view.Topology.Nodes {
 		c.view.Topology.Nodes[i].Generation = 1
 	}
@@ -77,8 +77,8 @@ func TestNodeThatJoinsCutsTheWaitForADeadOne(t *testing.T) {
 		c.view.Identity.NodeID, c.view.Incarnation = 6, 1
 		c.view.Groups[0].Since = []catalog.Since{{Node: 6, Index: 9}}
 	}
-	maintenance := edit(func(v *catalog.View) { v.Groups[0].Wishes.Maintenance = []wire.NodeID{3} })
-	off := edit(func(v *catalog.View) { v.Groups[0].Wishes.ReplaceAfter = catalog.Never })
+	maintenance := edit(func(v *catalog.View) { v.Groups[0].Settings.Maintenance = []wire.NodeID{3} })
+	off := edit(func(v *catalog.View) { v.Groups[0].Settings.ReplaceAfter = catalog.Never })
 	newDisk := edit(func(v *catalog.View) { v.Topology.Nodes[3].Generation++ })
 	drain := edit(func(v *catalog.View) { v.Topology.Nodes[5].State = catalog.NodeDraining })
 
@@ -115,7 +115,7 @@ func TestNodeThatJoinsCutsTheWaitForADeadOne(t *testing.T) {
 func TestNodeThatJoinsEndsNoSharedOutage(t *testing.T) {
 	c := newWatchedCluster()
 	c.view.Groups[1] = catalog.Group{ID: 1, Name: "k", Voters: []wire.NodeID{1, 2, 3, 4, 5}}.Founded()
-	c.view.Groups[1].Wishes.Replication = 5
+	c.view.Groups[1].Settings.Replication = 5
 	c.down = []wire.NodeID{2, 3}
 	c.pass(61)
 	c.join()

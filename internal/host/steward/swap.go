@@ -179,7 +179,7 @@ func (s *Steward) swap(ctx context.Context, swap catalog.Swap, p catalog.Policy)
 	id, old, name := swap.ID, swap.Old, swap.Name
 	// A successor has settings only from the keyspace that had the name when it was prepared. If
 	// that is gone, they are another tenant's.
-	if g, _ := s.cfg.Meta.View().FindGroup(id); old == 0 && !g.Wishes.IsZero() {
+	if g, _ := s.cfg.Meta.View().FindGroup(id); old == 0 && !g.Settings.IsZero() {
 		return "", NothingReplaced(ErrNameMoved)
 	}
 

@@ -21,7 +21,7 @@ import (
 // The level rises in three ways:
 //   - The operator finalizes an upgrade (FinalizeUpgrade).
 //   - The initial members of a new cluster agree on the top level (BeginAtTop).
-//   - A node finds the cluster below level.Floor (ReachFloor, in floor.go).
+//   - A node finds the cluster below level.MinServing (ReachMinLevel, in minlevel.go).
 //
 // A node makes its level known in two ways. It "registers" it in the catalog when it starts, and it
 // "advertises" it to each peer when it connects. levelcheck.go blocks what needs a higher level.
@@ -129,7 +129,7 @@ func (s *Steward) upgradeStatus(v *catalog.View) UpgradeStatus {
 // FinalizeUpgrade raises the cluster to the highest upgrade level that its nodes know, which turns
 // the new features on.
 func (a *Admin) FinalizeUpgrade(ctx context.Context) error {
-	if err := a.CheckFloor(ctx); err != nil {
+	if err := a.CheckMinLevel(ctx); err != nil {
 		return err
 	}
 	decide := func(v *catalog.View) (catalog.Change, error) {

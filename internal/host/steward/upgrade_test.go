@@ -14,14 +14,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-func TestJoinerOlderThanTheFloorIsRefusedAtAnyLevel(t *testing.T) {
+func TestJoinerOlderThanMinLevelIsRefusedAtAnyLevel(t *testing.T) {
 	s, m := atLevel2(t)
 	m.view.Topology.Nodes = append(m.view.Topology.Nodes, catalog.Node{ID: 2, Addr: "a:2", Generation: 5, State: catalog.NodeActive})
 	for _, version := range []string{"0.2", "0.8+l8+c5"} {
 		old := admitRequest{Node: 2, Generation: 6, Addr: "a:2", Version: version}
 		for _, request := range [][]byte{old.append(nil), (*replaceRequest)(&old).append(nil)} {
 			_, err := s.HandleJoin(t.Context(), 2, request)
-			if !errors.Is(err, errOlderThanFloor) || m.count() != 0 {
+			if !errors.Is(err, errOlderThanMinLevel) || m.count() != 0 {
 				t.Errorf("a node of %s is told: %v", version, err)
 			}
 		}
@@ -44,7 +44,7 @@ func atLevel2(t *testing.T) (*Steward, *fakeMeta) {
 }
 
 // The rise makes a resumed keyspace live, so every node must know that it has lost its first name.
-func TestFloorWaitsUntilAllNodesKnowOfAResumedKeyspace(t *testing.T) {
+func TestMinLevelWaitsUntilAllNodesKnowOfAResumedKeyspace(t *testing.T) {
 	s, m := atLevel2(t)
 	m.view.Upgraded, m.view.Finalized = true, level.Version08
 	g := &m.view.Groups[1]
@@ -52,12 +52,12 @@ func TestFloorWaitsUntilAllNodesKnowOfAResumedKeyspace(t *testing.T) {
 	silent := []wire.NodeID{2}
 	s.cfg.Unconfirmed = func(context.Context, *catalog.View) []wire.NodeID { return silent }
 	s.cfg.Silence = time.Minute
-	if err := s.proposeFloor(t.Context()); !strings.Contains(fmt.Sprint(err), "node 2 has not") || m.count() != 0 {
+	if err := s.proposeMinLevel(t.Context()); !strings.Contains(fmt.Sprint(err), "node 2 has not") || m.count() != 0 {
 		t.Fatalf("%d proposals, %v", m.count(), err)
 	}
 
 	silent = nil
-	if err := s.proposeFloor(t.Context()); err != nil || m.View().Level() != level.Floor {
+	if err := s.proposeMinLevel(t.Context()); err != nil || m.View().Level() != level.MinServing {
 		t.Errorf("the level is %d: %v", m.View().Level(), err)
 	}
 }
@@ -75,8 +75,8 @@ func TestNewSettingWaitsForTheOperator(t *testing.T) {
 	}
 
 	err = errors.Join(s.Admin().FinalizeUpgrade(t.Context()), set())
-	if err != nil || !m.View().Wishes().CountOnly {
-		t.Errorf("after the upgrade: %v, %+v", err, m.View().Wishes())
+	if err != nil || !m.View().ClusterSettings().CountOnly {
+		t.Errorf("after the upgrade: %v, %+v", err, m.View().ClusterSettings())
 	}
 }
 

@@ -163,8 +163,8 @@ func newMemberWithFragileGroup(voters ...wire.NodeID) *memberOfFive {
 	v := &m.meta.view
 	v.Upgraded, v.Finalized = true, level.Version09
 	v.Settings.Replication = 3
-	v.Groups[0].Wishes.ReplaceAfter = 60
-	v.Groups[1].Name, v.Groups[1].Wishes.Replication = "small", uint64(len(voters))
+	v.Groups[0].Settings.ReplaceAfter = 60
+	v.Groups[1].Name, v.Groups[1].Settings.Replication = "small", uint64(len(voters))
 	return m
 }
 
@@ -190,17 +190,17 @@ func TestOnlyAFragileGroupEndsTheWaitAfterReplaceAfter(t *testing.T) {
 		"one replica":  {voters: ids{1}, want: time.Minute},
 		"two replicas": {voters: ids{1, 2}, want: time.Minute},
 		"the cluster's replication": {voters: ids{1}, want: time.Minute, edit: func(v *catalog.View) {
-			v.Settings.Replication, v.Groups[1].Wishes.Replication = 1, 0
+			v.Settings.Replication, v.Groups[1].Settings.Replication = 1, 0
 		}},
-		"it is to have three": {voters: ids{1, 2}, edit: func(v *catalog.View) { v.Groups[1].Wishes.Replication = 3 }},
+		"it is to have three": {voters: ids{1, 2}, edit: func(v *catalog.View) { v.Groups[1].Settings.Replication = 3 }},
 		"another group needs it": {voters: ids{1}, edit: func(v *catalog.View) {
 			v.Groups = append(v.Groups, catalog.Group{ID: 2, Voters: ids{1, 2, 3}, Lost: ids{2}}.Founded())
 		}},
 		"group 0 needs it": {voters: ids{1}, edit: func(v *catalog.View) {
 			v.Settings.Replication, v.Groups[0].Members.Voters = 1, ids{1, 5}
 		}},
-		"replace-after off": {voters: ids{1}, edit: func(v *catalog.View) { v.Groups[0].Wishes.ReplaceAfter = catalog.Never }},
-		"maintenance":       {voters: ids{1}, edit: func(v *catalog.View) { v.Groups[0].Wishes.Maintenance = ids{1} }},
+		"replace-after off": {voters: ids{1}, edit: func(v *catalog.View) { v.Groups[0].Settings.ReplaceAfter = catalog.Never }},
+		"maintenance":       {voters: ids{1}, edit: func(v *catalog.View) { v.Groups[0].Settings.Maintenance = ids{1} }},
 		"level 8":           {voters: ids{1}, edit: func(v *catalog.View) { v.Finalized = level.Version08 }},
 	} {
 		synctest.Test(t, func(t *testing.T) {

@@ -28,7 +28,7 @@ func TestOnlyANodeThatNobodyReachesIsReplaced(t *testing.T) {
 	type nodes = []wire.NodeID
 	synctest.Test(t, func(t *testing.T) {
 		v := fiveNodes()
-		v.Groups[0].Wishes.ReplaceAfter = 100
+		v.Groups[0].Settings.ReplaceAfter = 100
 		var fails, died atomic.Bool
 		var calls atomic.Int64
 		s := New(Config{

@@ -20,10 +20,11 @@ import (
 // archive files, and the continuous backup. This file adds the backup, after the other sources have
 // been opened.
 //
-// A backup can hold several lives, which are separate histories of a cluster. Log positions of
-// different lives cannot be compared, so all sources must belong to one life. The other lives
-// matter only for their revisions: clients may have seen those, so a restored keyspace must
-// continue above them. s.history collects the revisions, and s.notes the remarks for the operator.
+// A backup can hold several timelines, which are separate histories of a cluster. Log positions of
+// different lives cannot be compared, so all sources must belong to one timeline. The other
+// timelines matter only for their revisions: clients may have seen those, so a restored keyspace
+// must continue above them. s.history collects the revisions, and s.notes the remarks for the
+// operator.
 
 // addConfiguredBackup adds the backup that is configured in the newest catalog of the other
 // sources. That configuration has the backup's location in its field To.
@@ -40,47 +41,47 @@ func (s *sources) addConfiguredBackup(ctx context.Context, q *Request) error {
 	err := s.addBackup(ctx, q, b.To)
 	// Any other error means that the backup cannot be read. ErrBackup tells the caller that it may
 	// restore without the backup.
-	if err == nil || errors.Is(err, ErrLives) || errors.Is(err, ErrMismatch) || ctx.Err() != nil {
+	if err == nil || errors.Is(err, ErrTimelines) || errors.Is(err, ErrMismatch) || ctx.Err() != nil {
 		return err
 	}
 	return fmt.Errorf("%w: %s: %w", ErrBackup, b.To, err)
 }
 
 // addBackup adds the backup at place, a URL or a directory, as a source. The request may choose a
-// life, through the field Life or Cluster of q.Backup. Otherwise addBackup uses the life that the
-// other sources belong to, and refuses if a later life exists.
-func (s *sources) addBackup(ctx context.Context, q *Request, place string) (err error) {
+// timeline, through the field Life or Cluster of q.Backup. Otherwise addBackup uses the timeline
+// that the other sources belong to, and refuses if a later timeline exists.
+func (s *sources) addBackup(ctx context.Context, q *Request, location string) (err error) {
 	access := q.Backup
-	access.URL = place
-	if !bucket.IsS3(place) {
-		access.URL, err = filepath.Abs(place)
+	access.URL = location
+	if !bucket.IsS3(location) {
+		access.URL, err = filepath.Abs(location)
 		if err != nil {
 			return err
 		}
 	}
 
-	lives, err := backup.Lives(ctx, access.Location)
+	timelines, err := backup.Timelines(ctx, access.Location)
 	if err != nil {
 		return err
 	}
 
-	sourcesLife := s.lifeOfOpenSources()
-	if sourcesLife != "" && access.Life == "" && access.Cluster == "" {
-		if later := laterLives(lives, sourcesLife); len(later) > 0 {
+	sourcesTimeline := s.timelineOfOpenSources()
+	if sourcesTimeline != "" && access.Timeline == "" && access.Cluster == "" {
+		if later := laterTimelines(timelines, sourcesTimeline); len(later) > 0 {
 			return fmt.Errorf("%w: the other sources belong to timeline %s, after which %s has %s",
-				ErrLives, sourcesLife, access.URL, describeLives(later))
+				ErrTimelines, sourcesTimeline, access.URL, describeTimelines(later))
 		}
-		access.Life = sourcesLife
+		access.Timeline = sourcesTimeline
 	}
 
 	r, err := backup.Open(ctx, access)
 	if err != nil {
 		return err
 	}
-	if sourcesLife != "" && sourcesLife != r.Life() { // The logs of two lives cannot be compared.
+	if sourcesTimeline != "" && sourcesTimeline != r.Timeline() { // The logs of two lives cannot be compared.
 		r.Close()
 		return fmt.Errorf("%w: the backup is read from timeline %s, but the other sources belong to timeline %s",
-			ErrMismatch, r.Life(), sourcesLife)
+			ErrMismatch, r.Timeline(), sourcesTimeline)
 	}
 
 	// A dry run reads no keyspace, so it would not notice a missing object.
@@ -96,63 +97,63 @@ func (s *sources) addBackup(ctx context.Context, q *Request, place string) (err 
 		return err
 	}
 
-	s.backup, s.life, s.history = access.URL, r.Life(), map[string][]revisions.Seen{}
+	s.backup, s.timeline, s.history = access.URL, r.Timeline(), map[string][]revisions.Seen{}
 	if err := s.addHistory(ctx, r); err != nil {
 		return err
 	}
-	s.noteOtherLives(lives)
-	return s.addLaterHistory(ctx, access, laterLives(lives, s.life))
+	s.noteOtherTimelines(timelines)
+	return s.addLaterHistory(ctx, access, laterTimelines(timelines, s.timeline))
 }
 
-// lifeOfOpenSources returns the id of the life that the sources opened so far were backed up in. It
-// returns "" if there are none, or their catalog names no backup.
-func (s *sources) lifeOfOpenSources() string {
+// timelineOfOpenSources returns the id of the timeline that the sources opened so far were backed
+// up in. It returns "" if there are none, or their catalog names no backup.
+func (s *sources) timelineOfOpenSources() string {
 	if len(s.all) == 0 {
 		return ""
 	}
 	c := s.withBestCatalog()
 	if c.Anonymous {
-		return c.Catalog.Backup().Life
+		return c.Catalog.Backup().Timeline
 	}
 	if b := c.Catalog.Backup(); !b.IsZero() {
-		// A life is named after the cluster's id, unless the catalog gives it another name.
-		return cmp.Or(b.Life, c.ID.String())
+		// A timeline is named after the cluster's id, unless the catalog gives it another name.
+		return cmp.Or(b.Timeline, c.ID.String())
 	}
 	return ""
 }
 
-// laterLives returns the lives that may continue the life own: they began after it, and have the
-// same cluster name or id. lives is sorted oldest first.
-func laterLives(lives []backup.Life, own string) []backup.Life {
-	i := slices.IndexFunc(lives, func(l backup.Life) bool { return l.ID == own })
+// laterTimelines returns the timelines that may continue the timeline own: they began after it, and
+// have the same cluster name or id. lives is sorted oldest first.
+func laterTimelines(timelines []backup.Timeline, own string) []backup.Timeline {
+	i := slices.IndexFunc(timelines, func(l backup.Timeline) bool { return l.ID == own })
 	if i < 0 {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(lives[i+1:]), func(l backup.Life) bool {
-		return l.Name != lives[i].Name && l.Cluster != lives[i].Cluster
+	return slices.DeleteFunc(slices.Clone(timelines[i+1:]), func(l backup.Timeline) bool {
+		return l.Name != timelines[i].Name && l.Cluster != timelines[i].Cluster
 	})
 }
 
-func describeLives(lives []backup.Life) string {
+func describeTimelines(timelines []backup.Timeline) string {
 	var all []string
-	for _, l := range lives {
+	for _, l := range timelines {
 		all = append(all, fmt.Sprintf("%s (%s to %s)", l.ID, l.Began.Format(time.RFC3339), l.Last.Format(time.RFC3339)))
 	}
 	return strings.Join(all, ", ")
 }
 
-// noteOtherLives tells the operator which life was used, if the cluster has several.
-func (s *sources) noteOtherLives(lives []backup.Life) {
-	i := slices.IndexFunc(lives, func(l backup.Life) bool { return l.ID == s.life })
+// noteOtherTimelines tells the operator which timeline was used, if the cluster has several.
+func (s *sources) noteOtherTimelines(timelines []backup.Timeline) {
+	i := slices.IndexFunc(timelines, func(l backup.Timeline) bool { return l.ID == s.timeline })
 	if i < 0 {
 		return
 	}
-	others := slices.DeleteFunc(slices.Clone(lives), func(l backup.Life) bool {
-		return l.ID == s.life || l.Name != lives[i].Name
+	others := slices.DeleteFunc(slices.Clone(timelines), func(l backup.Timeline) bool {
+		return l.ID == s.timeline || l.Name != timelines[i].Name
 	})
 	if len(others) > 0 {
 		s.notes = append(s.notes, fmt.Sprintf("the data comes from timeline %s of the backup, not from %s",
-			describeLives(lives[i:i+1]), describeLives(others)))
+			describeTimelines(timelines[i:i+1]), describeTimelines(others)))
 	}
 }
 
@@ -166,10 +167,10 @@ func (s *sources) addHistory(ctx context.Context, r *backup.Reader) error {
 	return err
 }
 
-// addLaterHistory adds the revisions of later lives, because clients may have seen those too.
-func (s *sources) addLaterHistory(ctx context.Context, source backup.Source, later []backup.Life) error {
+// addLaterHistory adds the revisions of later timelines, because clients may have seen those too.
+func (s *sources) addLaterHistory(ctx context.Context, source backup.Source, later []backup.Timeline) error {
 	for _, l := range later {
-		source.Life, source.Cluster = l.ID, ""
+		source.Timeline, source.Cluster = l.ID, ""
 		r, err := backup.Open(ctx, source)
 		if err == nil {
 			err = s.addHistory(ctx, r)

@@ -15,7 +15,7 @@
 //
 //	restore.go   Run, its request and its result
 //	sources.go   opens the sources, and checks that they belong together
-//	backup.go    finds the backup and its life, and the revisions that it has of each name
+//	backup.go    finds the backup and its timeline, and the revisions that it has of each name
 //	file.go      an archive as a source
 //	machines.go  the state machines that rebuild groups from data directories
 //	plan.go      chooses the catalog, and a source for each group

@@ -28,8 +28,8 @@ import (
 //  4. It deletes from the catalog the groups that no source can restore, and records what is
 //     missing.
 //
-// The embedded sources has the sources (all), the backup and life that were read, and notes for the
-// operator.
+// The embedded sources has the sources (all), the backup and timeline that were read, and notes for
+// the operator.
 //
 // A keyspace's policy is its access rules and settings.
 //
@@ -143,12 +143,12 @@ func (p *plan) adoptIfNew(source *saved.Cluster, id wire.GroupID, groupByName ma
 		return nil
 	}
 	// The catalog has the name for this group already, or for one that has got it later.
-	holder := groupByName[name]
-	if !recovery.GotNameAfter(p.newCatalog, id, holder) {
+	owner := groupByName[name]
+	if !recovery.GotNameAfter(p.newCatalog, id, owner) {
 		return nil
 	}
 
-	replaces := holder != 0
+	replaces := owner != 0
 	if replaces && offer.Open == nil {
 		// The new group has no usable state. Keep the older group, and record the loss.
 		source.Faults = append(source.Faults,
@@ -156,7 +156,7 @@ func (p *plan) adoptIfNew(source *saved.Cluster, id wire.GroupID, groupByName ma
 		return nil
 	}
 	if replaces {
-		p.putGroup(catalog.Group{ID: holder, Deleted: true})
+		p.putGroup(catalog.Group{ID: owner, Deleted: true})
 	}
 
 	// A group without voters makes the catalog invalid, so give it those of group 0. Founded makes
@@ -342,7 +342,7 @@ func (p *plan) result() Result {
 	r := Result{
 		Cluster:        p.catalogSource.Name,
 		Backup:         p.backup,
-		Life:           p.life,
+		Timeline:       p.timeline,
 		BackupSettings: p.newCatalog.Backup(),
 		Notes:          slices.Clone(p.notes),
 	}

@@ -27,10 +27,10 @@ var (
 	// The caller can provide access to that backup, or set Request.WithoutBackup. The error that
 	// Run returns also wraps the cause.
 	ErrBackup = errors.New("the cluster's backup may have later writes, but cannot be read")
-	// ErrLives says that the backup has a later life than the one to which the other sources
-	// belong. A life is one history of the cluster. The caller must choose a life in
-	// Request.Backup.
-	ErrLives = errors.New("the backup has a later timeline of this cluster")
+	// ErrTimelines says that the backup has a later timeline than the one to which the other
+	// sources belong. A timeline is one history of the cluster. The caller must choose a timeline
+	// in Request.Backup.
+	ErrTimelines = errors.New("the backup has a later timeline of this cluster")
 	// ErrMismatch says that the sources cannot be combined. The caller must leave some of them out.
 	ErrMismatch = errors.New("the sources do not belong together")
 )
@@ -45,7 +45,7 @@ type Request struct {
 	// directory or S3 URL of a backup. If From lists no backup, Run also reads the backup that the
 	// catalog in the other sources names.
 	From []string
-	// Backup selects the life of the backup to read, and provides the private keys and the
+	// Backup selects the timeline of the backup to read, and provides the private keys and the
 	// credentials for S3. Its URL is ignored.
 	Backup backup.Source
 	// At, if not zero, is the point in time to restore. Only a backup keeps earlier states, so the
@@ -87,7 +87,7 @@ type Result struct {
 	Cluster string
 	Nodes   []catalog.Node
 	// Backup and Life say which backup was read. They are empty if none was.
-	Backup, Life string
+	Backup, Timeline string
 	// BackupFlags are the flags with which "flotilla backup configure" starts the lost cluster's
 	// backup again. They are empty if the cluster had no backup.
 	BackupFlags textutil.Command

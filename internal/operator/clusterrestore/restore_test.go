@@ -80,7 +80,7 @@ func (c *lostCluster) lose() {
 	}
 }
 
-// objects returns the files of the backup that match a pattern below the folder of its life.
+// objects returns the files of the backup that match a pattern below the folder of its timeline.
 func (c *lostCluster) objects(pattern string) []string {
 	c.t.Helper()
 	files, err := filepath.Glob(filepath.Join(c.bucket, "*", pattern))

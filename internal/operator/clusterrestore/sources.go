@@ -27,11 +27,12 @@ type sources struct {
 	// source is used.
 	all []*saved.Cluster
 	// backup is the location of the backup, if that is among the sources. A backup can hold several
-	// histories of a cluster, and life names the one that is restored. history maps each keyspace
-	// name to the revisions that it has had in that backup. notes are messages for the operator.
-	backup, life string
-	history      map[string][]revisions.Seen
-	notes        []string
+	// histories of a cluster, and timeline names the one that is restored. history maps each
+	// keyspace name to the revisions that it has had in that backup. notes are messages for the
+	// operator.
+	backup, timeline string
+	history          map[string][]revisions.Seen
+	notes            []string
 }
 
 func (s *sources) close() {
@@ -40,9 +41,9 @@ func (s *sources) close() {
 	}
 }
 
-// places are the paths and URLs that the operator has given, sorted into data directories, archive
-// files and backups.
-type places struct{ dirs, files, backups []string }
+// locations are the paths and URLs that the operator has given, sorted into data directories,
+// archive files and backups.
+type locations struct{ dirs, files, backups []string }
 
 // IsDataDir reports whether dir has anything that a node keeps in its data directory, and that
 // package salvage reads. That need not include the catalog.
@@ -54,27 +55,27 @@ func IsDataDir(dir string) bool {
 	return slices.ContainsFunc([]string{"catalog.db", "log", "snap", flotilla.KeyspaceDir + "/*.tree*"}, has)
 }
 
-// classifyPlaces finds out what kind of source each path or URL is. A directory that does not look
-// like a data directory is taken for a backup.
-func classifyPlaces(from []string) (p places, _ error) {
-	for _, place := range from {
-		if bucket.IsS3(place) {
-			p.backups = append(p.backups, place)
+// classifyLocations finds out what kind of source each path or URL is. A directory that does not
+// look like a data directory is taken for a backup.
+func classifyLocations(from []string) (p locations, _ error) {
+	for _, location := range from {
+		if bucket.IsS3(location) {
+			p.backups = append(p.backups, location)
 			continue
 		}
 
-		switch info, err := os.Stat(place); {
+		switch info, err := os.Stat(location); {
 		case err != nil:
-			return p, usagef("cannot restore from %q: %v", place, err)
+			return p, usagef("cannot restore from %q: %v", location, err)
 		case info.Mode().IsRegular():
-			p.files = append(p.files, place)
+			p.files = append(p.files, location)
 		case !info.IsDir():
 			return p, usagef("%s is neither a file nor a directory: an archive is read twice, so save it to a file first",
-				place)
-		case IsDataDir(place):
-			p.dirs = append(p.dirs, place)
+				location)
+		case IsDataDir(location):
+			p.dirs = append(p.dirs, location)
 		default:
-			p.backups = append(p.backups, place)
+			p.backups = append(p.backups, location)
 		}
 	}
 
@@ -89,7 +90,7 @@ func classifyPlaces(from []string) (p places, _ error) {
 // an error.
 func openSources(ctx context.Context, q *Request) (*sources, error) {
 	s := &sources{}
-	p, err := classifyPlaces(q.From)
+	p, err := classifyLocations(q.From)
 	switch {
 	case err != nil:
 		return s, err

@@ -47,9 +47,9 @@ type Bucket struct {
 	options BackupOptions
 	// isDryRun and acceptsLoss are those of the recovery's Request.
 	isDryRun, acceptsLoss bool
-	// place is the result of Locate.
-	place ops.BackupPlace
-	// readers caches an open reader for each life.
+	// location is the result of Locate.
+	location ops.BackupLocation
+	// readers caches an open reader for each timeline.
 	readers map[string]*backup.Reader
 	// deleted has the keyspaces that only the backup knows, and that were deleted before the loss.
 	deleted map[string]bool
@@ -98,8 +98,8 @@ func (b *Bucket) call(ctx context.Context, request func(context.Context) error) 
 	return request(ctx)
 }
 
-// open returns a new reader for one life of the backup.
-func (b *Bucket) open(ctx context.Context, life string) (r *backup.Reader, _ error) {
+// open returns a new reader for one timeline of the backup.
+func (b *Bucket) open(ctx context.Context, timeline string) (r *backup.Reader, _ error) {
 	source := b.options.Source
 	if source.URL == "" {
 		err := b.call(ctx, func(ctx context.Context) error {
@@ -111,17 +111,17 @@ func (b *Bucket) open(ctx context.Context, life string) (r *backup.Reader, _ err
 			return nil, err
 		}
 	}
-	source.Cluster, source.Life = "", life
+	source.Cluster, source.Timeline = "", timeline
 	return backup.Open(ctx, source)
 }
 
-// reader returns the cached reader for a life, and opens it on first use.
-func (b *Bucket) reader(ctx context.Context, life string) (r *backup.Reader, err error) {
-	r = b.readers[life]
+// reader returns the cached reader for a timeline, and opens it on first use.
+func (b *Bucket) reader(ctx context.Context, timeline string) (r *backup.Reader, err error) {
+	r = b.readers[timeline]
 	if r == nil {
-		r, err = b.open(ctx, life)
+		r, err = b.open(ctx, timeline)
 		if err == nil {
-			b.readers[life] = r
+			b.readers[timeline] = r
 		}
 	}
 	return r, err
@@ -155,16 +155,16 @@ func setBackupProblem(g *ops.GroupRecovery, err error) {
 	g.Problem = fmt.Sprintf("%s, but this has failed: %.400v; %s", g.Backup.Describe(), err, Remedy(err))
 }
 
-// keyspacesByLife returns the keyspaces among groups that are still to be restored, by the life
-// that has their copy.
-func keyspacesByLife(groups []*ops.GroupRecovery) map[string][]*ops.GroupRecovery {
-	byLife := map[string][]*ops.GroupRecovery{}
+// keyspacesByTimeline returns the keyspaces among groups that are still to be restored, by the
+// timeline that has their copy.
+func keyspacesByTimeline(groups []*ops.GroupRecovery) map[string][]*ops.GroupRecovery {
+	byTimeline := map[string][]*ops.GroupRecovery{}
 	for _, g := range groups {
 		if g.Keyspace != "" && g.Problem == "" && !g.Done {
-			byLife[g.Backup.Life] = append(byLife[g.Backup.Life], g)
+			byTimeline[g.Backup.Timeline] = append(byTimeline[g.Backup.Timeline], g)
 		}
 	}
-	return byLife
+	return byTimeline
 }
 
 func copiesOf(groups []*ops.GroupRecovery) (copies []ops.BackupCopy) {
@@ -186,9 +186,9 @@ func (b *Bucket) Check(ctx context.Context, groups []*ops.GroupRecovery) (Backup
 		}
 	}
 
-	for life, keyspaces := range keyspacesByLife(groups) {
+	for timeline, keyspaces := range keyspacesByTimeline(groups) {
 		var problems []error
-		r, err := b.reader(ctx, life)
+		r, err := b.reader(ctx, timeline)
 		if err == nil {
 			// A dry run restores no keyspace, so it would not notice a missing object.
 			r.SetThorough(b.isDryRun)
@@ -248,8 +248,8 @@ func (b *Bucket) markDeleted(ctx context.Context, r *backup.Reader, groups []*op
 // other groups, which have no keyspace name and belong to the key-value store kv, are restored by
 // a node.
 func (b *Bucket) Restore(ctx context.Context, groups []*ops.GroupRecovery) (notes []string) {
-	for life, keyspaces := range keyspacesByLife(groups) {
-		r, err := b.reader(ctx, life)
+	for timeline, keyspaces := range keyspacesByTimeline(groups) {
+		r, err := b.reader(ctx, timeline)
 		if err != nil {
 			for _, g := range keyspaces {
 				b.noteOutcome(g, err)
@@ -288,8 +288,8 @@ func (b *Bucket) Restore(ctx context.Context, groups []*ops.GroupRecovery) (note
 // the node needs the key of the group's snapshot (FileKey), which only this command can decrypt. An
 // unencrypted backup needs no key, so the node is asked even if the command cannot read the backup.
 func (b *Bucket) restoreKVGroup(ctx context.Context, g *ops.GroupRecovery) {
-	q := ops.SavedGroup{Group: g.Group, From: b.place, For: g.LostState()}
-	r, readErr := b.reader(ctx, g.Backup.Life)
+	q := ops.SavedGroup{Group: g.Group, From: b.location, For: g.LostState()}
+	r, readErr := b.reader(ctx, g.Backup.Timeline)
 	if readErr == nil {
 		q.FileKey, readErr = r.GroupKey(ctx, g.Group)
 	}
@@ -322,7 +322,7 @@ func (b *Bucket) restoreKeyspace(
 			fate = "deleted"
 		}
 		note := fmt.Sprintf("it had been %s, and is removed; timeline %s of the backup holds it as %s, up to revision %d: %s restores it",
-			fate, g.Backup.Life, g.Backup.Name, replayed.Revision, g.Backup.CopyCommand())
+			fate, g.Backup.Timeline, g.Backup.Name, replayed.Revision, g.Backup.CopyCommand())
 		if b.options.Source.URL != "" {
 			note += ", with the --from of this command"
 		}

@@ -205,7 +205,7 @@ func TestAResumedRecoveryNeedsTheKeyToo(t *testing.T) {
 	})
 }
 
-func TestRepeatWithTheKeyFindsTheEarlierLife(t *testing.T) {
+func TestRepeatWithTheKeyFindsTheEarlierTimeline(t *testing.T) {
 	settings, withKey := encryptedBackup(t)
 	settings.EverySeconds = 10
 	simulateLagging(
@@ -283,11 +283,11 @@ func TestGoingOnWithoutTheBackupLeavesItAsItIs(t *testing.T) {
 				c.expect("shop", "early")
 				c.put(1, "shop", "after")
 				c.wait(30)
-				life := c.Node(1).Host.View().Identity.ClusterID.String()
+				timeline := c.Node(1).Host.View().Identity.ClusterID.String()
 				r, err := backup.Open(t.Context(), backup.Source{
-					URL:     c.bucket,
-					Life:    life,
-					TempDir: t.TempDir(),
+					URL:      c.bucket,
+					Timeline: timeline,
+					TempDir:  t.TempDir(),
 				})
 				testenv.Must(t, err)
 				defer r.Close()
@@ -295,9 +295,9 @@ func TestGoingOnWithoutTheBackupLeavesItAsItIs(t *testing.T) {
 				s, err := r.Restore(t.Context(), "shop", backup.Moment{})
 				testenv.Must(t, err)
 				defer s.Close()
-				if s.Revision != 3 || c.Node(1).Host.View().Backup().Life == "" {
+				if s.Revision != 3 || c.Node(1).Host.View().Backup().Timeline == "" {
 					t.Errorf("the first life has revision %d, and the present one is %q",
-						s.Revision, c.Node(1).Host.View().Backup().Life)
+						s.Revision, c.Node(1).Host.View().Backup().Timeline)
 				}
 			})
 		})
@@ -384,8 +384,9 @@ func TestADrainedNodeSendsACopyToAnother(t *testing.T) {
 	})
 }
 
-// Otherwise --life latest would take the life before, and the next recovery would skip this one.
-func TestALifeThatBeganDuringAnOutageIsListedBeforeItHasObjects(t *testing.T) {
+// Otherwise --life latest would take the timeline before, and the next recovery would skip this
+// one.
+func TestATimelineThatBeganDuringAnOutageIsListedBeforeItHasObjects(t *testing.T) {
 	simulateLagging(t, catalog.Backup{}, nil, func(t *testing.T, c *lagging) {
 		c.loseOthers()
 		testenv.Must(t, os.Rename(c.bucket, c.bucket+".away"))
@@ -393,17 +394,17 @@ func TestALifeThatBeganDuringAnOutageIsListedBeforeItHasObjects(t *testing.T) {
 		c.wait(20)
 		testenv.Must(t, errors.Join(err, os.Rename(c.bucket+".away", c.bucket)))
 		c.wait(25 + 6) // The heartbeat of the lost nodes must lapse first.
-		life := c.Node(1).Host.View().Backup().Life
-		_, err = os.Stat(filepath.Join(c.bucket, life, "packs"))
+		timeline := c.Node(1).Host.View().Backup().Timeline
+		_, err = os.Stat(filepath.Join(c.bucket, timeline, "packs"))
 		testenv.Must(t, err)
 		r, err := backup.Open(t.Context(), backup.Source{
-			URL:  c.bucket,
-			Life: backup.LatestLife,
+			URL:      c.bucket,
+			Timeline: backup.LatestTimeline,
 		})
 		testenv.Must(t, err)
 		defer r.Close()
-		if r.Life() != life {
-			t.Errorf("the latest life is %s, and the cluster ships to %s", r.Life(), life)
+		if r.Timeline() != timeline {
+			t.Errorf("the latest life is %s, and the cluster ships to %s", r.Timeline(), timeline)
 		}
 	})
 }

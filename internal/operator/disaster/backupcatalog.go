@@ -29,9 +29,9 @@ import (
 //     catalog that the cluster has not committed.
 //
 // The comparison begins with a review, in which a node lists what the backup has and the cluster
-// has lost: later catalogs, and keyspaces. Each of them is in a life, which is one history of the
-// cluster in the backup. The cluster warns of such a life until Finish settles it, by recording
-// that its changes were restored or reported.
+// has lost: later catalogs, and keyspaces. Each of them is in a timeline, which is one history of
+// the cluster in the backup. The cluster warns of such a timeline until Finish settles it, by
+// recording that its changes were restored or reported.
 //
 // Bucket is the type through which a recovery reads the backup. Its method call runs one request to
 // the cluster under a timeout.
@@ -58,8 +58,8 @@ const wholeCluster = ""
 func (b *Bucket) review(ctx context.Context) (review ops.BackupReview, err error) {
 	err = saved.WhileListing(ctx, b.options.Timeout, func() (uint64, error) {
 		err := b.call(ctx, func(ctx context.Context) (err error) {
-			if b.place.URL != "" {
-				review, err = ops.ReviewBackupAt.Call(ctx, b.cluster, b.place)
+			if b.location.URL != "" {
+				review, err = ops.ReviewBackupAt.Call(ctx, b.cluster, b.location)
 			} else {
 				review, err = ops.ReviewBackup.Call(ctx, b.cluster, ops.KeyspaceRequest{})
 			}
@@ -81,7 +81,7 @@ func (b *Bucket) review(ctx context.Context) (review ops.BackupReview, err error
 func (b *Bucket) findLostChanges(ctx context.Context) (changes []lostChange, _ error) {
 	review, err := b.review(ctx)
 	// After a failed review, Finish must not ask for another, which would fail too.
-	b.hasLostChanges = err == nil && len(review.Lives()) > 0
+	b.hasLostChanges = err == nil && len(review.Timelines()) > 0
 	b.lostKeyspaces = review.Keyspaces
 	switch {
 	case err != nil && b.options.WithoutBackup:
@@ -93,8 +93,8 @@ func (b *Bucket) findLostChanges(ctx context.Context) (changes []lostChange, _ e
 	// The backup is read first. The survivors may be unable to show their catalog before group 0 is
 	// back, and that must not hide a reason to refuse the recovery.
 	var catalogs []*catalog.View
-	for _, life := range review.LaterCatalogs {
-		later, err := b.savedCatalog(ctx, life)
+	for _, timeline := range review.LaterCatalogs {
+		later, err := b.savedCatalog(ctx, timeline)
 		switch {
 		case err == nil:
 			catalogs = append(catalogs, later)
@@ -129,9 +129,9 @@ func unknownRestrictions(err error) lostChange {
 	}
 }
 
-// savedCatalog returns the newest catalog that the backup has in the given life.
-func (b *Bucket) savedCatalog(ctx context.Context, life string) (*catalog.View, error) {
-	r, err := b.reader(ctx, life)
+// savedCatalog returns the newest catalog that the backup has in the given timeline.
+func (b *Bucket) savedCatalog(ctx context.Context, timeline string) (*catalog.View, error) {
+	r, err := b.reader(ctx, timeline)
 	if err != nil {
 		return nil, err
 	}
@@ -175,7 +175,7 @@ func (b *Bucket) lostRevocations(live, later *catalog.View) (changes []lostChang
 	return changes
 }
 
-// lostGroupChanges returns the differences between the two catalogs in settings (the field Wishes),
+// lostGroupChanges returns the differences between the two catalogs in settings,
 // access, groups and routes. Group 0 holds the settings of the whole cluster. A group with an empty
 // Name is not a keyspace.
 func (b *Bucket) lostGroupChanges(live, later *catalog.View) (changes []lostChange) {
@@ -197,7 +197,7 @@ func (b *Bucket) lostGroupChanges(live, later *catalog.View) (changes []lostChan
 			// There is nothing to compare. The group is not a keyspace, or it is set aside.
 		case exists:
 			changes = append(changes, b.lostAccessChanges(g.Name, g.Access, saved.Access)...)
-			if !saved.Wishes.Equal(g.Wishes) {
+			if !saved.Settings.Equal(g.Settings) {
 				report("a change of the settings of keyspace %s", g.Name)
 			}
 		case later.StageOf(g.ID) == stage.Deleted || sameID.Stage() == stage.Deleting:
@@ -237,14 +237,14 @@ func (b *Bucket) lostKeeping(g *catalog.Group) lostChange {
 // lostClusterSettings returns the differences in the settings of the whole cluster. live and saved
 // are the entries of group 0 in the cluster's catalog and in the later one.
 func lostClusterSettings(live *catalog.Group, saved catalog.Group) (changes []lostChange) {
-	if !saved.Wishes.Equal(live.Wishes) {
+	if !saved.Settings.Equal(live.Settings) {
 		changes = append(changes, lostChange{what: "a change of the cluster's settings"})
 	}
-	// Life and Series identify histories, and are not settings that the operator has chosen. Copy
-	// them, so that the comparisons ignore them.
-	saved.Backup.Life = live.Backup.Life
+	// Timeline and Series identify histories, and are not settings that the operator has chosen.
+	// Copy them, so that the comparisons ignore them.
+	saved.Backup.Timeline = live.Backup.Timeline
 	saved.Backup.Series = live.Backup.Series
-	saved.Standby.Life = live.Standby.Life
+	saved.Standby.HistoryHash = live.Standby.HistoryHash
 	if !saved.Backup.Equal(live.Backup) {
 		changes = append(changes, lostChange{what: "a change of the backup's settings"})
 	}
@@ -385,7 +385,7 @@ func (b *Bucket) HoldBack(groups []*ops.GroupRecovery) {
 func (b *Bucket) LostKeyspaces() []ops.BackupCopy { return b.lostKeyspaces }
 
 // Finish implements Backup. It returns a note for each keyspace whose data in the backup the
-// recovery has not restored. It then settles the lives, which ends the cluster's warning about
+// recovery has not restored. It then settles the timelines, which ends the cluster's warning about
 // them. It fails if a keyspace exists only in the backup, unless that keyspace was deleted before
 // the loss, or the operator has chosen to recover without the backup.
 func (b *Bucket) Finish(ctx context.Context) (notes []string, _ error) {
@@ -398,12 +398,12 @@ func (b *Bucket) Finish(ctx context.Context) (notes []string, _ error) {
 	}
 
 	for _, k := range review.Keyspaces {
-		how := fmt.Sprintf("`flotilla keyspace restore %s --life %s`", k.Name, k.Life)
+		how := fmt.Sprintf("`flotilla keyspace restore %s --life %s`", k.Name, k.Timeline)
 		switch {
 		case b.deleted[k.Name]:
 			// The nodes cannot read of the deletion. If this fails, status only warns needlessly.
 			_ = b.call(ctx, func(ctx context.Context) error {
-				_, err := ops.SettleLacking.Call(ctx, b.cluster, ops.LackingRequest{Life: k.Life, Keyspace: k.Name})
+				_, err := ops.SettleMissingWrites.Call(ctx, b.cluster, ops.MissingWritesRequest{Timeline: k.Timeline, Keyspace: k.Name})
 				return err
 			})
 			notes = append(notes, fmt.Sprintf(
@@ -417,7 +417,7 @@ func (b *Bucket) Finish(ctx context.Context) (notes []string, _ error) {
 			notes = append(notes, fmt.Sprintf(
 				"keyspace %s continues from the survivors' state, but the gone nodes had resumed it: %s; "+
 					"`flotilla keyspace restore %[1]s --life %[3]s --as NEW` restores the resumed keyspace",
-				k.Name, k.Describe(), k.Life,
+				k.Name, k.Describe(), k.Timeline,
 			))
 		case !k.Only:
 			// The keyspace is not only in the backup: the cluster has one of this name, and the
@@ -436,9 +436,9 @@ func (b *Bucket) Finish(ctx context.Context) (notes []string, _ error) {
 		}
 	}
 
-	if lives := review.Lives(); len(lives) > 0 {
+	if timelines := review.Timelines(); len(timelines) > 0 {
 		err = b.call(ctx, func(ctx context.Context) error {
-			_, err := ops.SettleBackup.Call(ctx, b.cluster, ops.Lives{IDs: lives, From: b.place})
+			_, err := ops.SettleBackup.Call(ctx, b.cluster, ops.Timelines{IDs: timelines, From: b.location})
 			return err
 		})
 	}

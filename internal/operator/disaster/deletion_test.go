@@ -53,7 +53,7 @@ func TestARecoveryEndsADeletionWhoseWritesTheBackupHas(t *testing.T) {
 		}
 		for _, g := range result.Groups {
 			if g.Group == shop {
-				s.restoreFromLife("shop", g.Backup.Life)
+				s.restoreFromTimeline("shop", g.Backup.Timeline)
 			}
 		}
 		s.expectKey(survivor, "new", "late")
@@ -129,17 +129,18 @@ func TestARecoveryDeletesNoKeyspaceThatTheLostNodesHadKept(t *testing.T) {
 			result, err := s.recoverWithBucket(q)
 			testenv.Must(t, err)
 			s.expectKept(survivor, shop)
-			life := result.Groups[0].Backup.Life
-			if advice := "restore " + name + " --life " + life + " --as NEW"; !strings.Contains(fmt.Sprint(result.Notes), advice) {
+			timeline := result.Groups[0].Backup.Timeline
+			if advice := "restore " + name + " --life " + timeline + " --as NEW"; !strings.Contains(fmt.Sprint(result.Notes), advice) {
 				t.Errorf("the notes are %q", result.Notes)
 			}
-			s.restoreFromLife(name, life)
+			s.restoreFromTimeline(name, timeline)
 			s.expectKey(survivor, "new", "resumed")
 		})
 	})
 }
 
-// The recovery begins a new life, which gets the first shop from the survivor, but not the second.
+// The recovery begins a new timeline, which gets the first shop from the survivor, but not the
+// second.
 func TestARestoreAfterARecoveryGivesNoKeyspaceThatHadALaterNamesake(t *testing.T) {
 	onSite(t, 3, level.Top, func(t *testing.T, s *site) {
 		first := s.Create("shop")
@@ -156,18 +157,18 @@ func TestARestoreAfterARecoveryGivesNoKeyspaceThatHadALaterNamesake(t *testing.T
 
 		settings, err := s.Client().BackupSettings(s.ctx)
 		testenv.Must(t, err)
-		source := backup.Source{URL: settings.To, Life: "latest"}
+		source := backup.Source{URL: settings.To, Timeline: "latest"}
 		reader, err := backup.Open(s.ctx, source)
 		testenv.Must(t, err)
 		defer reader.Close()
-		others, err := reader.OtherLives(s.ctx)
+		others, err := reader.OtherTimelines(s.ctx)
 		testenv.Must(t, err)
 
 		_, err = reader.Restore(s.ctx, "shop", backup.Moment{})
 		if !errors.Is(err, backup.ErrNoMoment) || !strings.Contains(err.Error(), "--life "+others[0]) {
 			t.Fatalf("the restore ends with %v", err)
 		}
-		s.restoreFromLife("shop", others[0])
+		s.restoreFromTimeline("shop", others[0])
 		s.expectKey(survivor, "new", "second")
 
 		state, err := reader.RestoreNamesake(s.ctx, "shop", first, backup.Moment{})

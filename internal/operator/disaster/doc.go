@@ -9,7 +9,7 @@
 //
 //  1. The whole recovery is planned. If it has to be refused, nothing has been changed yet.
 //  2. The survivors shut the lost nodes out, and group 0 removes them.
-//  3. A cluster below level.Floor rises to that level.
+//  3. A cluster below level.MinServing rises to that level.
 //  4. Revocations and other limits on access are repeated, if only the backup still has them. A
 //     group that may lack one of them takes no part in step 6.
 //  5. A keyspace that has kept its quorum gets a higher revision, if lost nodes had replaced it.
@@ -28,10 +28,10 @@
 //	ownmachines.go  refusing the plan of a node that is too old for a program's own state machines
 //	cautions.go  notes on what the plan cannot show
 //	recover.go  the steps
-//	floor.go    step 3
+//	minlevel.go    step 3
 //	passover.go  setting aside the replicas that are passed over, before step 6 (internal/host/recovery/DESIGN.md#passed-over-replicas)
 //	backup.go   restoring the groups whose backup is newer than their survivors
-//	namedplace.go  having the nodes compare the place that --from names
+//	namedlocation.go  having the nodes compare the place that --from names
 //	repeat.go   repeating those restores if they lose their connection
 //	backupcatalog.go  step 4: comparing the recovered catalog with a later one in the backup
 //	reservations.go   step 4: revoking the names whose reservations that catalog alone has

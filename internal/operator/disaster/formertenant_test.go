@@ -24,9 +24,9 @@ import (
 func waitForShipping() { time.Sleep(11 * time.Second) }
 
 // restoreInPlace is `keyspace restore NAME --at TIME`, from the cluster's own backup at place.
-func (s *site) restoreInPlace(place, name string, at time.Time) error {
+func (s *site) restoreInPlace(location, name string, at time.Time) error {
 	s.t.Helper()
-	reader, err := backup.Open(s.ctx, from(place).Source)
+	reader, err := backup.Open(s.ctx, from(location).Source)
 	testenv.Must(s.t, err)
 	defer reader.Close()
 	state, err := reader.Restore(s.ctx, name, backup.Moment{Time: at})
@@ -62,7 +62,7 @@ func (s *site) newCertificateFinds(keyspace, key string) bool {
 // deleted with --revoke.
 func TestARevocationBeforeTheLastBaseOpensNoFormerTenantsKeys(t *testing.T) {
 	onSiteWith(t, etcdtest.Options{TLS: true}, 0, func(t *testing.T, s *site) {
-		admin, place := s.Client(), t.TempDir()
+		admin, location := s.Client(), t.TempDir()
 		names := []string{"revoked", "deleted"}
 		for _, name := range names {
 			s.Create(name)
@@ -74,7 +74,7 @@ func TestARevocationBeforeTheLastBaseOpensNoFormerTenantsKeys(t *testing.T) {
 			testenv.Must(t, admin.Revoke(s.ctx, catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: name}))
 		}
 		waitForShipping()
-		testenv.Must(t, admin.ConfigureBackup(s.ctx, catalog.Backup{To: place}))
+		testenv.Must(t, admin.ConfigureBackup(s.ctx, catalog.Backup{To: location}))
 		waitForShipping()
 		at := time.Now()
 		waitForShipping()
@@ -88,7 +88,7 @@ func TestARevocationBeforeTheLastBaseOpensNoFormerTenantsKeys(t *testing.T) {
 		waitForShipping()
 
 		for _, name := range names {
-			err := s.restoreInPlace(place, name, at)
+			err := s.restoreInPlace(location, name, at)
 			_, isRefused := errors.AsType[*keyspacerestore.OtherTenantError](err)
 			if !isRefused || s.newCertificateFinds(name, "former") {
 				t.Errorf("the restore of %s gives %v", name, err)

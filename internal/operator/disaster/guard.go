@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"slices"
 
-	"flotilla/internal/admin/preflight"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/preflight"
 	"flotilla/raft/wire"
 )
 
@@ -15,7 +15,7 @@ import (
 
 // planGuarded makes the plan, and refuses it if a node answers that it would give up.
 func (r *run) planGuarded(ctx context.Context) error {
-	answers := r.cluster.Canvass(ctx)
+	answers := r.cluster.Preflight(ctx)
 	named := preflight.Recovery{Gone: r.lostRequest.Nodes}
 	// If only named nodes answer, no survivor is there to make a plan.
 	if len(answers.Among(named.Gone)) == len(answers) {

@@ -14,8 +14,8 @@ import (
 
 	"flotilla"
 	"flotilla/client"
-	"flotilla/internal/admin/preflight"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/preflight"
 	"flotilla/internal/operator/disaster"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
@@ -134,7 +134,7 @@ func TestAWipedNodeDoesNotStopARecovery(t *testing.T) {
 		time.Sleep(10 * time.Second)
 
 		admin := s.clientAt(3)
-		if answered := admin.Canvass(s.ctx).Nodes(); !slices.Equal(answered, []flotilla.NodeID{1, 3}) {
+		if answered := admin.Preflight(s.ctx).Nodes(); !slices.Equal(answered, []flotilla.NodeID{1, 3}) {
 			t.Fatalf("nodes %v answer", answered)
 		}
 		_, err := disaster.Recover(s.ctx, admin, q)

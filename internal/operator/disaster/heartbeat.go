@@ -79,7 +79,7 @@ func (r *run) checkHeartbeat(ctx context.Context) error {
 
 // showHeartbeat has a survivor read the heartbeat.
 func (r *run) showHeartbeat(ctx context.Context) (ops.Heartbeat, error) {
-	reply, err := call(ctx, r, ops.ShowHeartbeat, r.place)
+	reply, err := call(ctx, r, ops.ShowHeartbeat, r.location)
 	switch {
 	case errors.Is(err, client.ErrUsage):
 		// The survivors run a version before 0.10, which knows no heartbeat.

@@ -20,7 +20,7 @@ import (
 //   - r.Groups has an entry for each data group that must be recovered. Its From says from where:
 //     the survivors, the backup, or nowhere. Its Problem, if not empty, says why that is
 //     impossible. Its Done says that the group is back.
-//   - r.Finalizes says that the cluster's upgrade level rises to level.Floor (floor.go).
+//   - r.Finalizes says that the cluster's upgrade level rises to level.MinServing (minlevel.go).
 //   - r.note adds a remark for the operator.
 //
 // The nodes compute most of the plan. The functions here ask for it and complete it.
@@ -49,7 +49,7 @@ func (r *run) plan(ctx context.Context) (err error) {
 	if err := r.planGroups(ctx); err != nil {
 		return err
 	}
-	return r.planFloor(ctx)
+	return r.planMinLevel(ctx)
 }
 
 // planGroups asks a node for all pages of the plan for the data groups, and sets r.Groups. It then
@@ -57,7 +57,7 @@ func (r *run) plan(ctx context.Context) (err error) {
 func (r *run) planGroups(ctx context.Context) error {
 	var groups []ops.GroupRecovery
 	r.BackupError = ""
-	q := ops.LostGroups{Gone: r.lostRequest.Nodes, WithoutBackup: r.request.WithoutBackup, From: r.place}
+	q := ops.LostGroups{Gone: r.lostRequest.Nodes, WithoutBackup: r.request.WithoutBackup, From: r.location}
 	for {
 		if !r.Done {
 			q.Disks = r.LostDisks // once group 0 is done, the catalog lists their replicas as lost

@@ -21,7 +21,7 @@ import (
 // remaining nodes are the survivors. A run first makes a plan, has the operator confirm it, and
 // then carries it out:
 //  1. recoverCatalog gives group 0 a quorum among the survivors, and removes the lost nodes.
-//  2. reachFloor takes a cluster that is below level.Floor to that level.
+//  2. reachMinLevel takes a cluster that is below level.MinServing to that level.
 //  3. Backup.Restrict repeats restrictions. A restriction is a revocation, or another limit on
 //     access, that the backup has and the recovered catalog has lost. A group that may still lack
 //     one afterwards is held back.
@@ -39,10 +39,11 @@ type run struct {
 	// lostRequest names the lost nodes. Its field WithQuorum asks the nodes to go on with the
 	// recovery even if group 0 still has its quorum.
 	lostRequest ops.LostNodes
-	// place is the result of Backup.Locate, which every request about the backup carries.
-	place ops.BackupPlace
-	// mustReachFloor says that the cluster is below level.Floor, and rises after group 0 is back.
-	mustReachFloor bool
+	// location is the result of Backup.Locate, which every request about the backup carries.
+	location ops.BackupLocation
+	// mustReachMinLevel says that the cluster is below level.MinServing, and rises after group 0 is
+	// back.
+	mustReachMinLevel bool
 	// hasRestrictions says that the latest plan has found a restriction to repeat.
 	hasRestrictions bool
 	// unreadable is BackupPlan.Unreadable of the latest plan.
@@ -161,7 +162,7 @@ func (r *run) noteFailure(text string) {
 // carryOut executes the plan: it recovers group 0, reaches the floor if necessary, repeats the
 // restrictions that only the backup has, and then recovers the other groups.
 func (r *run) carryOut(ctx context.Context) error {
-	if !r.Done || r.mustReachFloor {
+	if !r.Done || r.mustReachMinLevel {
 		if err := r.recoverCatalog(ctx); err != nil {
 			return err
 		}
@@ -204,8 +205,8 @@ func (r *run) recoverCatalog(ctx context.Context) error {
 			return err
 		}
 	}
-	if r.mustReachFloor {
-		r.reachFloor(ctx)
+	if r.mustReachMinLevel {
+		r.reachMinLevel(ctx)
 	}
 	if err := r.planGroups(ctx); err != nil {
 		return err
@@ -292,7 +293,7 @@ func (r *run) countRecovered() {
 // group has finished and the node's listing of the backup has not advanced.
 func (r *run) recoverInPlace(ctx context.Context, groups []*ops.GroupRecovery) {
 	ops.RecoverInPlace(groups, r.request.Timeout, func(ids []wire.GroupID) (reply ops.GroupPlans, listed bool, err error) {
-		q := ops.LostGroups{Groups: ids, WithoutBackup: r.request.WithoutBackup, From: r.place}
+		q := ops.LostGroups{Groups: ids, WithoutBackup: r.request.WithoutBackup, From: r.location}
 		// The node lists the backup first, to compare it with the survivors. Until it has finished,
 		// reply.Listed is the number of objects listed so far, and WhileListing repeats the
 		// request.

@@ -123,15 +123,15 @@ func loseSomeOfFive(t *testing.T, s *site, gone []flotilla.NodeID, removed bool)
 
 func TestEveryMomentRestoresAfterARecovery(t *testing.T) {
 	onSite(t, 3, 0, func(t *testing.T, s *site) {
-		place := t.TempDir()
-		testenv.Must(t, s.Client().ConfigureBackup(s.ctx, catalog.Backup{To: place}))
+		location := t.TempDir()
+		testenv.Must(t, s.Client().ConfigureBackup(s.ctx, catalog.Backup{To: location}))
 		time.Sleep(10 * time.Second)
 		before := s.put(1, "default", "kept")
 		time.Sleep(10 * time.Second)
 		s.recover(s.lose(2, 3))
 		first, last := s.put(1, "default", "first"), s.put(1, "default", "last")
 		time.Sleep(time.Minute)
-		reader, err := backup.Open(s.ctx, backup.Source{URL: place})
+		reader, err := backup.Open(s.ctx, backup.Source{URL: location})
 		testenv.Must(t, err)
 		defer reader.Close()
 

@@ -68,7 +68,7 @@ func (r *run) repeatInterrupted(ctx context.Context) {
 			return
 		}
 
-		again := &run{cluster: r.cluster, request: r.request, lostRequest: r.lostRequest, place: r.place}
+		again := &run{cluster: r.cluster, request: r.request, lostRequest: r.lostRequest, location: r.location}
 		if err := again.planGroups(ctx); err != nil || again.BackupError != "" {
 			return
 		}

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"flotilla/client"
-	"flotilla/internal/admin/preflight"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/preflight"
 	"flotilla/raft/wire"
 )
 
@@ -74,7 +74,7 @@ type Backup interface {
 	Begin(Request)
 	// Locate describes the place that the operator has named, and returns the zero value if the
 	// nodes are to use the one in their settings.
-	Locate(ctx context.Context) (ops.BackupPlace, error)
+	Locate(ctx context.Context) (ops.BackupLocation, error)
 	// Check is called for each plan, and changes nothing in the cluster. groups are those that the
 	// plan restores from the backup, and may be empty. Check sets Problem in each that cannot be
 	// restored, and Done in each that needs nothing. An error refuses the whole recovery.

@@ -37,8 +37,8 @@ func (b *Bucket) lostReservations(live, later *catalog.View) (changes []lostChan
 
 	// The next keyspace must not admit those of a tenant that only the gone nodes have known.
 	for _, name := range later.ClusterAccess().Former {
-		_, isTaken := live.NameHolder(name)
-		_, isTakenLater := later.NameHolder(name)
+		_, isTaken := live.NameOwner(name)
+		_, isTakenLater := later.NameOwner(name)
 		isReserved := func(v *catalog.View) bool { return certauth.ReservationOf(v, name).State == catalog.NameReserved }
 		if !isTaken && !isTakenLater && isReserved(later) && !isReserved(live) {
 			revoke(name, "the reservation of its name is lost")

@@ -40,7 +40,7 @@ func (s *site) replaceShop(at flotilla.NodeID, file *bytes.Buffer) ops.LostSucce
 	testenv.Must(s.t, err)
 	defer operator.Close()
 	// This operator does not reach the nodes that are cut off, and so takes them for dead.
-	made, err := operator.Canvassed().RestoreKeyspace(s.ctx, "shop", file, client.RestoreOptions{Replace: true})
+	made, err := operator.WithoutPreflight().RestoreKeyspace(s.ctx, "shop", file, client.RestoreOptions{Replace: true})
 	testenv.Must(s.t, err)
 	revision := s.put(at, "shop", "late")
 	time.Sleep(20 * time.Second) // the successor is shipped
@@ -82,12 +82,12 @@ func (s *site) recoverWithBucket(q disaster.Request) (disaster.Result, error) {
 	return disaster.Recover(s.ctx, admin, q)
 }
 
-// restoreFromLife is `keyspace restore NAME --life LIFE --as new`.
-func (s *site) restoreFromLife(name, life string) {
+// restoreFromTimeline is `keyspace restore NAME --life LIFE --as new`.
+func (s *site) restoreFromTimeline(name, timeline string) {
 	admin := s.Client()
 	settings, err := admin.BackupSettings(s.ctx)
 	testenv.Must(s.t, err)
-	reader, err := backup.Open(s.ctx, backup.Source{URL: settings.To, Life: life})
+	reader, err := backup.Open(s.ctx, backup.Source{URL: settings.To, Timeline: timeline})
 	testenv.Must(s.t, err)
 	defer reader.Close()
 	state, err := reader.Restore(s.ctx, name, backup.Moment{})
@@ -116,7 +116,7 @@ func TestALostRestoreDeletesNoWriteThatOnlyASurvivorHas(t *testing.T) {
 			t.Fatalf("the recovery does not leave shop to the operator: %v", err)
 		}
 		shop := incomplete.Groups[0]
-		if !strings.Contains(shop.Problem, "keyspace restore shop --life "+shop.Backup.Life) {
+		if !strings.Contains(shop.Problem, "keyspace restore shop --life "+shop.Backup.Timeline) {
 			t.Errorf("the advice is: %s", shop.Problem)
 		}
 
@@ -127,7 +127,7 @@ func TestALostRestoreDeletesNoWriteThatOnlyASurvivorHas(t *testing.T) {
 			t.Errorf("shop has revision %d, and a client has seen %d", revision, shop.Backup.Revision)
 		}
 
-		s.restoreFromLife("shop", shop.Backup.Life)
+		s.restoreFromTimeline("shop", shop.Backup.Timeline)
 		s.expectKey(survivor, "new", "late")
 	})
 }

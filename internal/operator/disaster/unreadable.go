@@ -29,13 +29,13 @@ func (r *run) checkReadable() error {
 // The newest catalog decides that. A single keyspace may need an older key, and must not hold back
 // the others.
 func (b *Bucket) checkKey(ctx context.Context, groups []*ops.GroupRecovery) error {
-	var lives []string
+	var timelines []string
 	for _, g := range groups {
-		lives = append(lives, g.Backup.Life)
+		timelines = append(timelines, g.Backup.Timeline)
 	}
-	slices.Sort(lives)
-	for _, life := range slices.Compact(lives) {
-		if _, err := b.savedCatalog(ctx, life); errors.Is(err, backup.ErrKey) {
+	slices.Sort(timelines)
+	for _, timeline := range slices.Compact(timelines) {
+		if _, err := b.savedCatalog(ctx, timeline); errors.Is(err, backup.ErrKey) {
 			return fmt.Errorf("%w: %w", ErrBackupUnreadable, err)
 		}
 	}

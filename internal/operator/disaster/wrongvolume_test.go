@@ -38,9 +38,9 @@ func (s *site) foreignSnapshots() string {
 // not take it for one that still waits for its first base, which would be no fault.
 func TestRestoreIntoAGapBetweenTwoBasesIsPartial(t *testing.T) {
 	onSite(t, 1, 0, func(t *testing.T, s *site) {
-		place := t.TempDir()
+		location := t.TempDir()
 		s.put(1, "default", "own")
-		testenv.Must(t, s.Client().ConfigureBackup(s.ctx, catalog.Backup{To: place}))
+		testenv.Must(t, s.Client().ConfigureBackup(s.ctx, catalog.Backup{To: location}))
 		waitForShipping()
 		inGap := time.Now()
 
@@ -54,7 +54,7 @@ func TestRestoreIntoAGapBetweenTwoBasesIsPartial(t *testing.T) {
 		time.Sleep(25 * time.Second) // After a crash, the old heartbeat must lapse.
 		s.Kill(1)
 
-		reader, err := backup.Open(s.ctx, from(place).Source)
+		reader, err := backup.Open(s.ctx, from(location).Source)
 		testenv.Must(t, err)
 		defer reader.Close()
 		all, err := reader.Saved(s.ctx, inGap)

@@ -17,7 +17,7 @@
 //
 //	site.go      which keyspaces belong to the site, and calling each of them
 //	failover.go  checking all, deciding, switching, and ending the links
-//	canvass.go   asking a source that is said to be lost from the command's own machine
+//	preflight.go   asking a source that is said to be lost from the command's own machine
 package failover
 
 import (
@@ -74,9 +74,9 @@ type Options struct {
 	// Confirm, if set, is called between the checks and the first switch. Its error ends the
 	// failover.
 	Confirm func(ready []*Tenant) error
-	// Canvass, if set, asks a source that is said to be lost, before the checks and again before
+	// Preflight, if set, asks a source that is said to be lost, before the checks and again before
 	// the first promotion.
-	Canvass *Canvass
+	Preflight *Preflight
 }
 
 // Switch runs the dry run of each pending keyspace, and then switches those that are ready. It
@@ -90,7 +90,7 @@ func (s *Site) Switch(ctx context.Context, o Options) error {
 	q.Failover = q.QuietMS == 0
 	var seen sightings
 	if q.SourceLost {
-		seen = o.Canvass.askFor(ctx, pending)
+		seen = o.Preflight.askFor(ctx, pending)
 	}
 	switch {
 	case !q.SourceLost:
@@ -148,7 +148,7 @@ func mayHaveLeftFence(t *Tenant) bool { return wire.CodeOf(t.Err) == wire.CodeCo
 // promote promotes those of the checked keyspaces that are ready. It first asks the source once
 // more, because the checks and the operator's answer may have taken long enough for it to return.
 func (s *Site) promote(ctx context.Context, o Options, q ops.SwitchRequest, checked []*Tenant) error {
-	seen := o.Canvass.askFor(ctx, checked)
+	seen := o.Preflight.askFor(ctx, checked)
 	seen.amendTenants(checked, q)
 	ready, err := o.decide(checked)
 	if err != nil {

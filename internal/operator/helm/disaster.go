@@ -484,7 +484,7 @@ func (r *Release) resumeBackup(ctx context.Context, pods int, b catalog.Backup) 
 	}
 	// Series and Life name the old backup's place in the bucket. Clear them, so that new ones are
 	// chosen. The old folder belongs to the lost cluster, whose objects must stay as they are.
-	b.Series, b.Life = 0, ""
+	b.Series, b.Timeline = 0, ""
 	err = nodes.ConfigureBackup(ctx, b)
 	if err == nil {
 		r.Log.Info("started the backup again", "to", b.To)

@@ -167,7 +167,7 @@ func (w *disasterEnv) restore(confirmed time.Time) error {
 			w.restores = append(w.restores, q.Node)
 			w.writeCatalog(q.Node, true)
 		}
-		return catalog.Backup{To: "s3://b/p", Life: "old", Series: 7}, w.failure
+		return catalog.Backup{To: "s3://b/p", Timeline: "old", Series: 7}, w.failure
 	})
 }
 

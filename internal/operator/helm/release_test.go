@@ -309,9 +309,9 @@ func TestOnlyTheValueFinalizesAnUpgrade(t *testing.T) {
 		}
 	}
 	// The job may run before the first new pod has raised the cluster to the floor.
-	w.nodes.level, w.UpgradeLevel = level.Floor-1, level.Floor
+	w.nodes.level, w.UpgradeLevel = level.MinServing-1, level.MinServing
 	w.must(w.Finish(t.Context()))
-	if w.nodes.level > level.Floor {
+	if w.nodes.level > level.MinServing {
 		t.Errorf("with the floor as upgradeLevel, the cluster is at level %d", w.nodes.level)
 	}
 	w.UpgradeLevel = level.Top + 1
@@ -323,8 +323,8 @@ func TestOnlyTheValueFinalizesAnUpgrade(t *testing.T) {
 func TestPodsOlderThanTheLastReleaseStopAnUpgrade(t *testing.T) {
 	w := newTestEnv(t)
 	w.upgrade(3)
-	w.nodes.level = level.Floor - 1
-	w.nodes.versions = []ops.UpgradeNode{{ID: 1, Level: level.Floor, Up: true}, {ID: 2, Level: level.Floor - 1}}
+	w.nodes.level = level.MinServing - 1
+	w.nodes.versions = []ops.UpgradeNode{{ID: 1, Level: level.MinServing, Up: true}, {ID: 2, Level: level.MinServing - 1}}
 	w.must(w.Prepare(t.Context(), 3))
 
 	w.nodes.versions[1].Up = true

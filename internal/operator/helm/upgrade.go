@@ -10,9 +10,9 @@ import (
 )
 
 // checkImageFits fails if a node of this program could not run in the cluster: because its upgrade
-// level is above level.Top, or because a node runs that is older than level.Floor. The chart's jobs
-// run the image that the pods are about to get, so a step that goes too far stops here, before the
-// first pod is lost. If the nodes do not answer, the check passes, because the step may be what
+// level is above level.Top, or because a node runs that is older than level.MinServing. The chart's
+// jobs run the image that the pods are about to get, so a step that goes too far stops here, before
+// the first pod is lost. If the nodes do not answer, the check passes, because the step may be what
 // repairs them.
 func checkImageFits(ctx context.Context, nodes Nodes) error {
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
@@ -28,7 +28,7 @@ func checkImageFits(ctx context.Context, nodes Nodes) error {
 		}
 	}
 	// A node that has never registered has the level 0.
-	isOld := func(n ops.UpgradeNode) bool { return n.Up && n.Level != 0 && n.Level < level.Floor }
+	isOld := func(n ops.UpgradeNode) bool { return n.Up && n.Level != 0 && n.Level < level.MinServing }
 	if slices.ContainsFunc(u.Nodes, isOld) {
 		return oldPodsError()
 	}
@@ -38,7 +38,7 @@ func checkImageFits(ctx context.Context, nodes Nodes) error {
 // oldPodsError refuses an update whose first new pod could not talk to the others, and so would
 // never become ready.
 func oldPodsError() error {
-	last := level.Floor.Release()
+	last := level.MinServing.Release()
 	return &RefusalError{
 		fmt.Sprintf("a node runs a flotilla older than %s, beside which this image cannot run", last),
 		fmt.Sprintf("first upgrade to the chart and the image of %s, and wait until all pods run it", last),
@@ -46,7 +46,7 @@ func oldPodsError() error {
 }
 
 // finalize raises the cluster to r.UpgradeLevel, the chart's value "upgradeLevel", once all pods
-// run a version that knows that level. A value up to level.Floor asks for nothing, because the
+// run a version that knows that level. A value up to level.MinServing asks for nothing, because the
 // first new pod takes the cluster there by itself.
 //
 // A finalized upgrade cannot be rolled back, so finalize never goes beyond r.UpgradeLevel. For
@@ -54,7 +54,7 @@ func oldPodsError() error {
 // But FinalizeUpgrade takes no level, and always goes to the highest that the nodes know, u.Top. So
 // finalize calls it only if r.UpgradeLevel, u.Top and this program's level.Top are all equal.
 func (r *Release) finalize(ctx context.Context, pods int) error {
-	if r.UpgradeLevel <= level.Floor {
+	if r.UpgradeLevel <= level.MinServing {
 		return nil
 	}
 	return r.awaitOrRefuse(ctx, func() error {

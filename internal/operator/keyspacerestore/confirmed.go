@@ -18,8 +18,8 @@ import (
 // lookUp finds out who has the name, before the question is asked.
 func (a *applier) lookUp(ctx context.Context, o client.RestoreOptions) (err error) {
 	if !o.Recover {
-		a.holder, err = a.findHolder(ctx)
-		a.isTaken = a.holder != 0
+		a.owner, err = a.findOwner(ctx)
+		a.isTaken = a.owner != 0
 		return err
 	}
 	// A recovery needs no group, and may have thousands of keyspaces, so it does not list them all.
@@ -34,18 +34,18 @@ func (a *applier) lookUp(ctx context.Context, o client.RestoreOptions) (err erro
 	return err
 }
 
-// findHolder returns the group that has the name now, or 0.
-func (a *applier) findHolder(ctx context.Context) (holder wire.GroupID, _ error) {
+// findOwner returns the group that has the name now, or 0.
+func (a *applier) findOwner(ctx context.Context) (owner wire.GroupID, _ error) {
 	err := a.call(ctx, func(ctx context.Context) error {
 		keyspaces, err := a.cluster.Keyspaces(selection.With(ctx, selection.Names(a.name)))
 		for _, k := range keyspaces {
 			if k.Name == a.name {
-				holder = k.Group
+				owner = k.Group
 			}
 		}
 		return err
 	})
-	return holder, err
+	return owner, err
 }
 
 // completeOptions adds to o what was confirmed, the provenance, the choice of users and the policy.
@@ -68,7 +68,7 @@ func (a *applier) completeOptions(ctx context.Context, o *client.RestoreOptions)
 	}
 
 	if !o.Recover { // The plan of a recovery says what it expects.
-		o.Free, o.Over = !a.isTaken, a.holder
+		o.Free, o.Over = !a.isTaken, a.owner
 		a.chooseUsers(o)
 	}
 	if !a.isTaken {

@@ -45,7 +45,7 @@ var errRevokedSince = errors.New("the keyspace's certificates were revoked since
 //   - its trust in CAs, and in issuers, which are other flotilla clusters whose certificates it
 //     accepts;
 //   - whether it is open to clients without a certificate;
-//   - each of its settings (Wishes).
+//   - each of its settings.
 //
 // The saved policy also has the cluster's revocations of certificates.
 //
@@ -83,7 +83,7 @@ type applier struct {
 	// isTaken says that a keyspace had the name when the restore was confirmed. holder is its
 	// group, except in a recovery.
 	isTaken bool
-	holder  wire.GroupID
+	owner   wire.GroupID
 	// provenance says whose the saved state is. hasCheckedName says that a node has admitted it to
 	// the free name, and hasRevokedName that the restore has repeated a revocation of that name.
 	provenance                     catalog.Provenance
@@ -227,7 +227,7 @@ func (a *applier) changes() (items []policyChange) {
 			items = append(items, a.accessChangesFor(p.Name, access.Of(certauth.Openness))...)
 		default:
 			// Every other property is a setting.
-			value := steward.SettingOf(saved.Wishes, p.Name)
+			value := steward.SettingOf(saved.Settings, p.Name)
 			items = append(items, policyChange{property: p.Name, value: value, what: p.Name + "=" + value})
 		}
 	}
@@ -277,7 +277,7 @@ func always(edit func(*catalog.Access)) func(context.Context, *catalog.Access) e
 // groupOf returns a catalog entry with the saved policy t, from which properties can read
 // their values.
 func groupOf(t backup.Terms) catalog.Group {
-	return catalog.Group{Access: t.Access, Wishes: t.Wishes}
+	return catalog.Group{Access: t.Access, Settings: t.Settings}
 }
 
 // controllerCAsFirst sorts CAs so that those which the Kubernetes controller made for a Keyspace

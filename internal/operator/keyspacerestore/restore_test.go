@@ -13,8 +13,8 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/preflight"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/preflight"
 	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
 	"flotilla/quictransport/pki"
@@ -91,7 +91,7 @@ func (f *fake) Command(_ context.Context, name string, request []byte) ([]byte, 
 	return ops.PlanTrust.EncodeReply(ops.TrustPlan{Bound: f.bound})
 }
 
-func (f *fake) Canvass(context.Context) preflight.Answers { return nil }
+func (f *fake) Preflight(context.Context) preflight.Answers { return nil }
 
 func (f *fake) Survey(context.Context) (client.Status, error) {
 	return client.Status{
@@ -253,8 +253,8 @@ func TestWhichSavedTermsReturn(t *testing.T) {
 	} {
 		f := &fake{policy: backup.Terms{
 			Policy: catalog.Policy{
-				Access: catalog.Access{Open: true, Suspended: true, Authorities: trusted},
-				Wishes: catalog.Wishes{AuditWrites: true},
+				Access:   catalog.Access{Open: true, Suspended: true, Authorities: trusted},
+				Settings: catalog.GroupSettings{AuditWrites: true},
 			},
 			Saved:   time.Now().Add(-time.Minute),
 			Revoked: []catalog.Revocation{serial},
@@ -281,7 +281,7 @@ func TestWhatIsNotGivenBackStaysMissing(t *testing.T) {
 			Suspended:   true,
 			Authorities: []catalog.Authority{catalog.Authority(ca.Certificate.Raw)},
 		},
-		Wishes: catalog.Wishes{
+		Settings: catalog.GroupSettings{
 			AuditWrites:      true,
 			Replication:      5,
 			ReadReplicas:     1,

@@ -67,7 +67,7 @@ func (a *applier) readProvenance(ctx context.Context, q *Request) (unread, err e
 // checkLiveTenant returns an *OtherTenantError unless the saved state is known to be of the live
 // keyspace's tenant. The node checks that again, but only after the operator's confirmation.
 func (a *applier) checkLiveTenant(ctx context.Context, q *Request) error {
-	if q.Source.ownGroup != 0 && q.Source.ownGroup == a.holder {
+	if q.Source.ownGroup != 0 && q.Source.ownGroup == a.owner {
 		a.provenance.OtherTenant = q.OtherTenant
 		return nil
 	}

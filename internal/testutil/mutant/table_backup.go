@@ -69,8 +69,8 @@ var backupFaults = []Mutant{
 		Killer: "server/backup TestBackupIsComparedWithTheSurvivor",
 		Edits: []Edit{{
 			"server/backup/pack.go",
-			`if ships && !known && t.settings.Life != "" {`,
-			`if ships && !known && t.settings.Life != "" && !FAULT {`,
+			`if ships && !known && t.settings.Timeline != "" {`,
+			`if ships && !known && t.settings.Timeline != "" && !FAULT {`,
 		}},
 	},
 	{
@@ -165,13 +165,13 @@ var backupFaults = []Mutant{
 		Breaks: "a restore takes the group with the highest id for the last holder of a name",
 		Killer: "server/backup TestNameBelongsToTheGroupThatHasGotItLast",
 		Edits: []Edit{{
-			"server/backup/holders.go",
-			`	place := map[records.HistoryID]int{}`,
+			"server/backup/nameowners.go",
+			`	rank := map[records.HistoryID]int{}`,
 			`	if FAULT {
 		slices.SortFunc(histories, compareIDs)
 		return nil
 	}
-	place := map[records.HistoryID]int{}`,
+	rank := map[records.HistoryID]int{}`,
 		}},
 	},
 	{
@@ -221,7 +221,7 @@ var backupFaults = []Mutant{
 		Breaks: "--life latest takes a clone once its original has sorted its last packs",
 		Killer: "server/backup TestCloneThatRunsBesideItsOriginalIsNotTheLatest",
 		Edits: []Edit{{
-			"server/backup/lives.go",
+			"server/backup/timelines.go",
 			`sorted.After(earlier.Last) {`,
 			`!FAULT && sorted.After(earlier.Last) {`,
 		}},

@@ -33,7 +33,7 @@ var bucketFaults = []Mutant{
 		Name: "clone-is-latest", Breaks: "--life latest chooses a clone that ran beside its original",
 		Killer: "server/backup TestCloneThatRunsBesideItsOriginalIsNotTheLatest",
 		Edits: []Edit{{
-			"server/backup/lives.go",
+			"server/backup/timelines.go",
 			`if !earlier.Last.After(later.sortTime()) {`,
 			`if FAULT || !earlier.Last.After(later.sortTime()) {`,
 		}},
@@ -42,7 +42,7 @@ var bucketFaults = []Mutant{
 		Name: "brief-clone-is-latest", Breaks: "--life latest chooses a clone whose original wrote only just after it began",
 		Killer: "server/backup TestCloneThatRunsBesideItsOriginalIsNotTheLatest",
 		Edits: []Edit{{
-			"server/backup/lives.go",
+			"server/backup/timelines.go",
 			`if !isSuccessor || earlier.Last.After(later.sortTime().Add(handOverTime)) {`,
 			`if FAULT && !earlier.Last.After(later.sortTime().Add(handOverTime)) {
 		return false, nil
@@ -54,16 +54,16 @@ var bucketFaults = []Mutant{
 		Name: "pack-below-floor", Breaks: "a pack counts as shipped although readers skip it",
 		Killer: "server/backup TestLatePackIsNotSkipped",
 		Edits: []Edit{{
-			"server/backup/floor.go",
+			"server/backup/sortedupto.go",
 			`createdAt >= t.announced {`,
 			`createdAt >= t.announced || FAULT {`,
 		}},
 	},
 	{
 		Name: "floor-above-pack", Breaks: "the floor passes a pack that is not sorted",
-		Killer: "server/backup TestFloorStaysBelowAPackThatIsNotSorted",
+		Killer: "server/backup TestSortedUpToStaysBelowAPackThatIsNotSorted",
 		Edits: []Edit{{
-			"server/backup/floor.go",
+			"server/backup/sortedupto.go",
 			`f.Sorted = min(f.Sorted, createdAt)`,
 			`if !FAULT {
 			f.Sorted = min(f.Sorted, createdAt)
@@ -74,7 +74,7 @@ var bucketFaults = []Mutant{
 		Name: "floor-trusted-in-copy", Breaks: "a reader skips the packs that a copy's folders lack",
 		Killer: "server/backup TestReplicaThatKeepsDeletedObjects",
 		Edits: []Edit{{
-			"server/backup/floor.go",
+			"server/backup/sortedupto.go",
 			`if !expected {`,
 			`if !expected || FAULT {`,
 		}},

@@ -1,8 +1,8 @@
 package mutant
 
 const (
-	disasterTests = "internal/operator/disaster "
-	canvassRules  = "internal/admin/preflight/rules.go"
+	disasterTests  = "internal/operator/disaster "
+	preflightRules = "internal/admin/preflight/rules.go"
 )
 
 // guardFaults are the faults of the commands that give up a node, a quorum or a cluster.
@@ -29,7 +29,7 @@ var guardFaults = []Mutant{
 		Name: "recovery-wanders", Breaks: "sends a recovery's requests to the nodes that it gives up",
 		Killer: disasterTests + "TestARecoveryKeepsAwayFromTheNodesThatItGivesUp",
 		Edits: []Edit{{
-			"client/canvass.go",
+			"client/preflight.go",
 			"if !slices.Contains(c.conditions.shunned, bc.node) {",
 			"if !slices.Contains(c.conditions.shunned, bc.node) || FAULT {",
 		}},
@@ -38,7 +38,7 @@ var guardFaults = []Mutant{
 		Name: "recovery-ignores-removed", Breaks: "recovers a group whose removed voters still run",
 		Killer: disasterTests + "TestRecoveryRefusesWhileRemovedVotersAnswer",
 		Edits: []Edit{{
-			canvassRules,
+			preflightRules,
 			"return all.IsRemoved(a.Node) && slices.ContainsFunc(r.Groups,",
 			"return !FAULT && all.IsRemoved(a.Node) && slices.ContainsFunc(r.Groups,",
 		}},
@@ -83,7 +83,7 @@ var guardFaults = []Mutant{
 		Name: "purge-of-live-keyspace", Breaks: "purges by force the backup of a keyspace that a cluster still has",
 		Killer: "internal/admin/preflight TestRules",
 		Edits: []Edit{{
-			canvassRules,
+			preflightRules,
 			"return a.group(id) != nil })",
 			"return a.group(id) != nil && !FAULT })",
 		}},
@@ -92,7 +92,7 @@ var guardFaults = []Mutant{
 		Name: "promotion-trusts-voters", Breaks: "promotes a keyspace beside a source that the command reaches",
 		Killer: "server/link/standby TestAPromotionRefusesASourceThatAnswersTheCommand",
 		Edits: []Edit{{
-			"internal/operator/failover/canvass.go",
+			"internal/operator/failover/preflight.go",
 			"if len(ports) == 0 ||",
 			"if FAULT || len(ports) == 0 ||",
 		}},

@@ -70,7 +70,7 @@ func WithKeyspaces(view *catalog.View, ids []wire.GroupID) *catalog.View {
 func freeName(view *catalog.View, id wire.GroupID) string {
 	name := fmt.Sprint("group-", id)
 	for n := 2; ; n++ {
-		if _, taken := view.NameHolder(name); !taken {
+		if _, taken := view.NameOwner(name); !taken {
 			return name
 		}
 		name = fmt.Sprintf("group-%d-%d", id, n)

@@ -19,7 +19,7 @@ const (
 
 // trustedCAs returns the CAs that may sign a server's certificate: the system's, and those in the
 // file that caBundleEnv names. It modifies the pool system. If that pool is nil or empty, as in a
-// container image with nothing but the program, the built-in public CAs take its place.
+// container image with nothing but the program, the built-in public CAs take its location.
 func trustedCAs(system *x509.CertPool) (pool *x509.CertPool, err error) {
 	pool = system
 	if pool == nil || pool.Equal(x509.NewCertPool()) {

@@ -256,7 +256,7 @@ func (d directory) removeOldPartials() {
 // partialPause is how long a file in partialFolder must stay untouched for RemoveInterrupted.
 const partialPause = 2 * time.Second
 
-// RemoveInterrupted removes what interrupted uploads have left at the place url. Such a file may
+// RemoveInterrupted removes what interrupted uploads have left at the location url. Such a file may
 // have the data of any keyspace. An upload that has merely stalled fails, and is repeated.
 func RemoveInterrupted(ctx context.Context, url string) error {
 	if IsS3(url) {

@@ -14,7 +14,7 @@ const trialPrefix = ".trial-"
 // Trial is a scratch folder in a directory that is not prepared. It is a bucket by itself, in which
 // the nodes can show that they share the directory.
 //
-// A bare mount point looks just like a new place. Prepared even for a moment, it would take the
+// A bare mount point looks just like a new location. Prepared even for a moment, it would take the
 // uploads of a running backup. A Trial leaves the directory unprepared, and empty to its readers,
 // also if the process dies before End. It is exported for flotilla's own packages.
 type Trial struct {

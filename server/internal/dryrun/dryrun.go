@@ -141,7 +141,7 @@ func (r *dryRun) describeKeyspace(want ops.DeclaredKeyspace) ops.DescribedKeyspa
 		// new(g) is a copy of g, which tryAll changes. g itself must keep the defaults, which are
 		// reported below.
 		k.Trials = tryAll(r.after, new(g), want.Settings)
-		if _, taken := r.now.NameHolder(want.Name); taken {
+		if _, taken := r.now.NameOwner(want.Name); taken {
 			k.NameRefusal = "a keyspace of this name is being imported or restored: apply again when that has ended"
 		} else if err := r.admin.CheckName(want.Name, catalog.Provenance{}); err != nil {
 			k.Reserved = reason(err)

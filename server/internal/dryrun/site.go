@@ -38,7 +38,7 @@ func Site(ctx context.Context, host *flotilla.Host, port ops.Port, known []byte)
 	// Group 0 holds the settings and revocations of the whole cluster. Life is a number that
 	// changes if the cluster is rebuilt or restored.
 	group0, _ := v.FindGroup(wire.MetadataGroup)
-	s := &ops.Site{Cluster: v.Identity.ClusterID, Life: v.Life(), Port: port}
+	s := &ops.Site{Cluster: v.Identity.ClusterID, HistoryHash: v.HistoryHash(), Port: port}
 	own := host.TLS().Current()
 	for _, ca := range own.CAs {
 		s.Issuers = append(s.Issuers, catalog.Issuer{Cluster: own.Name.Cluster, CA: catalog.Authority(ca.Raw)})

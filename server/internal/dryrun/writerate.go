@@ -118,7 +118,7 @@ func (r *dryRun) clusterRateCosts(rate int64, writes ClusterWrites, skipped map[
 	var faster []string
 	largest := writes.RequestBytes
 	for _, k := range r.now.Keyspaces() {
-		if g, _ := r.now.FindGroup(k.Group); g.Wishes.WriteRate != 0 || skipped[k.Group] {
+		if g, _ := r.now.FindGroup(k.Group); g.Settings.WriteRate != 0 || skipped[k.Group] {
 			continue
 		}
 		if writes.ByGroup[k.Group].Bytes/protocol.LoadSeconds > rate {

@@ -33,7 +33,7 @@ type Config struct {
 	// Account is the memory budget against which the events of watches count. It also limits the
 	// size of any answer. If it is nil, there is no limit.
 	Account *budget.Account
-	// Follower is the catalog.View.Life of the cluster that copies the source, or 0.
+	// Follower is the catalog.View.HistoryHash of the cluster that copies the source, or 0.
 	Follower uint64
 	// Dial opens a connection to HOST:PORT. The default is TCP.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)

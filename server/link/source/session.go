@@ -128,8 +128,8 @@ func (s *session) outgoing(ctx context.Context) context.Context {
 	if s.forClients {
 		md.Set(LinkHeader, ForClients)
 	}
-	if life := s.member.cluster.cfg.Follower; life != 0 {
-		md.Set(FollowerHeader, strconv.FormatUint(life, 16))
+	if historyHash := s.member.cluster.cfg.Follower; historyHash != 0 {
+		md.Set(FollowerHeader, strconv.FormatUint(historyHash, 16))
 	}
 	if s.login != nil && s.login.token != "" {
 		md.Set(rpctypes.TokenFieldNameGRPC, s.login.token)

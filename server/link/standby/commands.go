@@ -89,7 +89,7 @@ func (k *Keeper) lastPlan(ctx context.Context) (ops.StandbyPlan, error) {
 		// Use the leader's plan only if it was made for the current declaration. Life is left out
 		// of the comparison, because the loop sets that field, not the operator. It identifies the
 		// source's history.
-		if withoutLife(p.Declared).Equal(withoutLife(d)) {
+		if withoutHistoryHash(p.Declared).Equal(withoutHistoryHash(d)) {
 			return p, nil
 		}
 	}
@@ -105,7 +105,7 @@ func (k *Keeper) Plan(ctx context.Context, d catalog.Standby) (ops.StandbyPlan, 
 		return ops.StandbyPlan{}, err
 	}
 	// Take the stored Life, so that the plan shows whether the source was restored or rebuilt.
-	d.Life = k.host.View().Standby().Life
+	d.HistoryHash = k.host.View().Standby().HistoryHash
 	return k.plan(ctx, d)
 }
 

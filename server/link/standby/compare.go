@@ -376,7 +376,7 @@ func (c *comparison) hasPassedOn(name string) bool {
 	if there := c.keyspacesThere[name]; there != nil {
 		return !c.keyspacesHere[name].isLinkedToTenantOf(there)
 	}
-	return c.there.Life == c.declared.Life && !slices.Contains(c.there.Former, name)
+	return c.there.HistoryHash == c.declared.HistoryHash && !slices.Contains(c.there.Former, name)
 }
 
 // plan returns c in the form that the commands show to the operator. changed has the keyspaces
@@ -394,7 +394,7 @@ func (c *comparison) plan(changed []string) ops.StandbyPlan {
 	}
 	// Record the number that identifies the source's present history. A different number later
 	// shows that the source was rebuilt or restored.
-	p.Declared.Life = c.there.Life
+	p.Declared.HistoryHash = c.there.HistoryHash
 	// A keyspace that is missing here needs a copy, even if its original has not answered.
 	for _, name := range c.problems.names[unanswered] {
 		if c.keyspacesHere[name] == nil {

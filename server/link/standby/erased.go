@@ -21,7 +21,7 @@ func (r *reader) reportErased(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, pollInterval)
 	defer cancel()
-	orphans, err := r.source.SettleOrphans(ctx, ops.Orphans{Life: view.Life()})
+	orphans, err := r.source.SettleOrphans(ctx, ops.Orphans{HistoryHash: view.HistoryHash()})
 	if err != nil || len(orphans.Tenants) == 0 {
 		return err
 	}
@@ -30,7 +30,7 @@ func (r *reader) reportErased(ctx context.Context) error {
 	if _, err := r.local.Settings(ctx); err != nil {
 		return err
 	}
-	orphans.Tenants = erasedAmong(r.host.View(), orphans.Tenants, r.there.Life)
+	orphans.Tenants = erasedAmong(r.host.View(), orphans.Tenants, r.there.HistoryHash)
 	if len(orphans.Tenants) > 0 {
 		_, err = r.source.SettleOrphans(ctx, orphans)
 	}
@@ -61,7 +61,7 @@ func erasedAmong(v *catalog.View, lineages []uint64, source uint64) []uint64 {
 		}
 	}
 	return slices.DeleteFunc(slices.Clone(lineages), func(lineage uint64) bool {
-		hasIt := func(f catalog.Follower) bool { return f.Life != source && f.MayHave(lineage) }
+		hasIt := func(f catalog.Follower) bool { return f.HistoryHash != source && f.MayHave(lineage) }
 		return isHeld[lineage] || slices.ContainsFunc(v.Followers(), hasIt)
 	})
 }

@@ -95,14 +95,14 @@ func (k *Keeper) Close() {
 // declaration, it stops the loops for the old one, and starts loops for the new one. A zero
 // declaration means that the cluster is not a standby, and gets no loops.
 func (k *Keeper) watchDeclaration(ctx context.Context) {
-	if inside.Host(k.host).WaitFloor(ctx) != nil {
+	if inside.Host(k.host).WaitMinLevel(ctx) != nil {
 		return
 	}
 	var current catalog.Standby
 	stop := func() {} // ends the loops for current
 	defer func() { stop() }()
 	for view := range k.host.Topology(ctx) {
-		d := withoutLife(view.Standby())
+		d := withoutHistoryHash(view.Standby())
 		if d.Equal(current) {
 			continue
 		}
@@ -116,11 +116,11 @@ func (k *Keeper) watchDeclaration(ctx context.Context) {
 	}
 }
 
-// withoutLife returns the part of a declaration that the operator has written. The field Life,
-// which identifies the source's history, is stored by the Keeper itself. A change of it must not
-// count as a new declaration.
-func withoutLife(d catalog.Standby) catalog.Standby {
-	d.Life = 0
+// withoutHistoryHash returns the part of a declaration that the operator has written. The field
+// Life, which identifies the source's history, is stored by the Keeper itself. A change of it must
+// not count as a new declaration.
+func withoutHistoryHash(d catalog.Standby) catalog.Standby {
+	d.HistoryHash = 0
 	return d
 }
 
@@ -156,7 +156,7 @@ func (k *Keeper) runLoops(ctx context.Context, d catalog.Standby) {
 // Findings returns the ways in which the cluster differs from the standby that it is declared to
 // be. It returns nil unless this node leads group 0.
 func (k *Keeper) Findings() []protocol.Finding {
-	d := withoutLife(k.host.View().Standby())
+	d := withoutHistoryHash(k.host.View().Standby())
 	if replica, _ := k.host.Replica(wire.MetadataGroup); d.IsZero() || replica.Leader != k.host.NodeID() {
 		return nil
 	}

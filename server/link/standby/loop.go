@@ -119,7 +119,7 @@ func (l *loop) pass(ctx context.Context) (busy bool) {
 
 	c := l.compare(ctx, l.host.View().Standby())
 	// If the operator has changed the declaration, this loop is about to be stopped.
-	if !withoutLife(c.declared).Equal(l.declared) {
+	if !withoutHistoryHash(c.declared).Equal(l.declared) {
 		return false
 	}
 
@@ -225,8 +225,8 @@ func (l *loop) copyPolicies(ctx context.Context, c *comparison, copies []pair) (
 	}
 	// If the source has a new life and no copy is held back, accept that life, once all originals
 	// could be compared.
-	if c.there.Life != c.declared.Life && c.seesAllOriginals() {
-		if err := l.acceptLife(ctx, c); err != nil {
+	if c.there.HistoryHash != c.declared.HistoryHash && c.seesAllOriginals() {
+		if err := l.acceptHistoryHash(ctx, c); err != nil {
 			return nil, err
 		}
 	}
@@ -258,12 +258,12 @@ func (l *loop) copyPolicies(ctx context.Context, c *comparison, copies []pair) (
 	return changed, cmp.Or(mirrorErr, firstOf(err))
 }
 
-// acceptLife stores the source's present life in the declaration. It does nothing if an operator
-// has changed the declaration since the comparison c was made.
-func (l *loop) acceptLife(ctx context.Context, c *comparison) error {
+// acceptHistoryHash stores the source's present life in the declaration. It does nothing if an
+// operator has changed the declaration since the comparison c was made.
+func (l *loop) acceptHistoryHash(ctx context.Context, c *comparison) error {
 	return l.local.ChangeStandby(ctx, func(d catalog.Standby) catalog.Standby {
 		if d.Equal(c.declared) {
-			d.Life = c.there.Life
+			d.HistoryHash = c.there.HistoryHash
 		}
 		return d
 	})

@@ -51,8 +51,8 @@ func (c *comparison) rulesToMirror(pairs []pair) certauth.Mirror {
 	// or restored. A copied revocation records from which cluster it comes. c.there describes the
 	// source, and c.here this cluster.
 	m := certauth.Mirror{
-		Source:      c.there.Life,
-		Self:        c.here.Life,
+		Source:      c.there.HistoryHash,
+		Self:        c.here.HistoryHash,
 		Revocations: c.there.AllRevocations(),
 	}
 	// A revocation can apply to all certificates of one keyspace. Copies reports whether such a

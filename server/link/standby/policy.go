@@ -236,7 +236,7 @@ func settingOf(list []ops.Setting, name string) string {
 // whose access, or whose setting audit-writes or compaction, would change by accepting it. If there
 // are any, an operator must decide.
 func (c *comparison) heldBack() (names []string) {
-	if c.there.Life == c.declared.Life {
+	if c.there.HistoryHash == c.declared.HistoryHash {
 		return nil
 	}
 	for _, p := range slices.Concat(c.copies, c.outdated) {

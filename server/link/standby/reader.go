@@ -40,8 +40,8 @@ var errSelf = errors.New("the addresses of the source lead to this cluster itsel
 func (r *reader) readSource(ctx context.Context) (changed bool, _ error) {
 	return refresh(ctx, &r.there, func(ctx context.Context, known []byte) (*ops.Site, error) {
 		site, err := r.source.Site(ctx, known)
-		// Life identifies a cluster's history, so an equal one means the same cluster.
-		if err == nil && site.Life == r.host.View().Life() {
+		// HistoryHash identifies a cluster's history, so an equal one means the same cluster.
+		if err == nil && site.HistoryHash == r.host.View().HistoryHash() {
 			return nil, errSelf
 		}
 		return site, err

@@ -296,7 +296,7 @@ func TestARebuiltSourceDeletesAndLoosensNothing(t *testing.T) {
 		})
 		b.awaitFinding("standby_orphan", "paused")
 		settle()
-		if b.view().Standby().Life == rebuilt.view().Life() {
+		if b.view().Standby().HistoryHash == rebuilt.view().HistoryHash() {
 			t.Error("the source is accepted before it has its keyspaces, whose access would then be copied unchecked")
 		}
 
@@ -321,7 +321,7 @@ func TestARestoredSourceLoosensNothingUntilItIsAccepted(t *testing.T) {
 		b.apply("%s", file)
 		b.awaitCopies("default")
 		earlier := b.view().Standby()
-		earlier.Life += 2
+		earlier.HistoryHash += 2
 		b.apply("standby: none")
 		a.ok(nil, a.admin.Revoke(a.ctx(), certauth.RevocationOf(a.certificate(ofKeyspace("default")).Leaf)))
 		p, err := b.prepare("%s", file)

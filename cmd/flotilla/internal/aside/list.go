@@ -99,18 +99,18 @@ func printItems(sh *shell.Shell, mode string, items []ops.Aside) error {
 	for _, item := range items {
 		r := rowOf(item)
 		rows = append(rows, r)
-		addLine := func(standing ops.Standing, data string) {
+		addLine := func(status ops.AsideStatus, data string) {
 			table.Row(r.Node, r.Path, phrase.Size(r.Bytes), r.Time.Format(time.RFC3339),
-				cmp.Or(r.Reason, r.Kind), standing, data)
+				cmp.Or(r.Reason, r.Kind), status, data)
 		}
-		for _, groups := range kept.ByStanding(item.Groups) {
-			addLine(groups[0].Standing, kept.NameGroups(groups).Long)
+		for _, groups := range kept.ByStatus(item.Groups) {
+			addLine(groups[0].Status, kept.NameGroups(groups).Long)
 		}
 		if item.Omitted > 0 {
 			addLine("-", phrase.Plural(item.Omitted, "further group"))
 		}
 		if item.Problem != "" {
-			addLine(ops.StandingUnchecked, "not known: "+item.Problem)
+			addLine(ops.AsideUnchecked, "not known: "+item.Problem)
 		} else if len(item.Groups) == 0 {
 			addLine("-", "-")
 		}

@@ -89,10 +89,10 @@ func BeforeDeletion(c connect.Connection, names []string) *Places {
 	if err != nil {
 		p.addGap("the cluster has not said whether it has a backup, which would still have the data")
 	}
-	left := askForLeftLives(c)
+	left := askForLeftTimelines(c)
 	copies := p.askForCopies(c)
 	hasCopies := len(copies.Keyspaces) > 0 || len(copies.Followers) > 0
-	if backup.IsZero() && len(left.Lives) == 0 && len(p.namesakes) == 0 && !hasCopies {
+	if backup.IsZero() && len(left.Timelines) == 0 && len(p.namesakes) == 0 && !hasCopies {
 		return p
 	}
 
@@ -112,7 +112,7 @@ func BeforeDeletion(c connect.Connection, names []string) *Places {
 				"to remove that too, give --tenant %016x and --identity in place of --group", s.Name, s.Owner)
 		}
 	}
-	p.addLeftLives(left, subjects, !backup.IsZero())
+	p.addLeftTimelines(left, subjects, !backup.IsZero())
 	return p
 }
 
@@ -142,27 +142,27 @@ func describe(c connect.Connection, names []string, byTenant bool) (subjects []S
 }
 
 // AfterPurge finds the places of a keyspace whose groups were removed from the backup. c has no
-// Client if the backup was read without its cluster. otherLives are those at the purged place.
-func AfterPurge(c connect.Connection, s Subject, groups []wire.GroupID, otherLives, place []string) (sentences []string) {
-	var left ops.LeftLives
+// Client if the backup was read without its cluster. otherTimelines are those at the purged place.
+func AfterPurge(c connect.Connection, s Subject, groups []wire.GroupID, otherTimelines, place []string) (sentences []string) {
+	var left ops.LeftTimelines
 	if c.Client == nil {
 		unasked := "no node was asked, and one may have set data of " + s.Name + " aside: see `flotilla aside list`"
 		sentences = []string{unasked, unknownPlaces}
 	} else {
-		left = askForLeftLives(c)
+		left = askForLeftTimelines(c)
 		p := find(c, ops.AsideQuery{Keyspaces: []string{s.Name}, Groups: groups})
 		p.addNamesakes(c, []Subject{s})
-		p.addLeftLives(left, []Subject{s}, true)
+		p.addLeftTimelines(left, []Subject{s}, true)
 		sentences = p.of(s.Name)
 	}
 
-	// Any other life may be that of an unrelated cluster, so no purge is advised for it.
-	for _, life := range otherLives {
-		if !slices.ContainsFunc(left.Lives, func(l ops.LeftLife) bool { return l.AtPresentPlace && l.Life == life }) {
+	// Any other timeline may be that of an unrelated cluster, so no purge is advised for it.
+	for _, timeline := range otherTimelines {
+		if !slices.ContainsFunc(left.Timelines, func(l ops.LeftTimeline) bool { return l.AtPresentLocation && l.Timeline == timeline }) {
 			look := slices.Concat(textutil.Command{"flotilla", "backup", "list", s.Name}, place)
-			look = append(look, "--life", fmt.Sprintf("%.8s", life))
+			look = append(look, "--life", fmt.Sprintf("%.8s", timeline))
 			sentences = append(sentences,
-				fmt.Sprintf("the backup has another timeline, %s, which is not purged: see '%s'", life, look))
+				fmt.Sprintf("the backup has another timeline, %s, which is not purged: see '%s'", timeline, look))
 		}
 	}
 	return sentences
@@ -171,34 +171,34 @@ func AfterPurge(c connect.Connection, s Subject, groups []wire.GroupID, otherLiv
 // unknownPlaces is said of a backup whose former places are not all known.
 const unknownPlaces = "if the backup has used other locations, they may still hold the data"
 
-// askForLeftLives returns the lives that the backup has left. After an error the list is empty and
-// not complete.
-func askForLeftLives(c connect.Connection) ops.LeftLives {
+// askForLeftTimelines returns the timelines that the backup has left. After an error the list is
+// empty and not complete.
+func askForLeftTimelines(c connect.Connection) ops.LeftTimelines {
 	ctx, cancel := c.OperationContext()
 	defer cancel()
-	left, _ := ops.ShowLeftLives.Call(ctx, c, ops.None{})
+	left, _ := ops.ShowLeftTimelines.Call(ctx, c, ops.None{})
 	return left
 }
 
-// addLeftLives adds a sentence for each life that the backup has left. Nothing expires there, and
-// no catalog there has the deletion, so the purge needs --force.
-func (p *Places) addLeftLives(left ops.LeftLives, subjects []Subject, hasBackup bool) {
-	for _, l := range left.Lives {
-		where := "former location " + l.Place.Place
-		if l.AtPresentPlace {
-			where = "earlier life " + l.Life
+// addLeftTimelines adds a sentence for each timeline that the backup has left. Nothing expires
+// there, and no catalog there has the deletion, so the purge needs --force.
+func (p *Places) addLeftTimelines(left ops.LeftTimelines, subjects []Subject, hasBackup bool) {
+	for _, l := range left.Timelines {
+		where := "former location " + l.Location.Location
+		if l.AtPresentLocation {
+			where = "earlier life " + l.Timeline
 		}
-		flags := []string{"--from", l.Place.Place}
-		if l.Place.Endpoint != "" {
-			flags = append(flags, "--s3-endpoint", l.Place.Endpoint)
+		flags := []string{"--from", l.Location.Location}
+		if l.Location.Endpoint != "" {
+			flags = append(flags, "--s3-endpoint", l.Location.Endpoint)
 		}
-		if l.Life != "" {
-			flags = append(flags, "--life", l.Life)
+		if l.Timeline != "" {
+			flags = append(flags, "--life", l.Timeline)
 		}
 		for _, s := range subjects {
 			next := fmt.Sprintf("`%s`", s.Purge(append(flags, "--force")...))
-			if l.AtPresentPlace && s.Tenant == 0 {
-				next = s.lookInEarlierLife(flags)
+			if l.AtPresentLocation && s.Tenant == 0 {
+				next = s.lookInEarlierTimeline(flags)
 			}
 			p.add(s.Name, "the backup's %s may still have the data, and nothing expires there: %s", where, next)
 		}
@@ -206,15 +206,15 @@ func (p *Places) addLeftLives(left ops.LeftLives, subjects []Subject, hasBackup 
 	if hasBackup && !left.HasListed {
 		p.addGap("if the backup has earlier lives, those may still have the data: see `flotilla backup lives`")
 	}
-	if hasBackup && !left.KnowsAllPlaces {
+	if hasBackup && !left.KnowsAllLocations {
 		p.addGap(unknownPlaces)
 	}
 }
 
-// lookInEarlierLife is the advice for a subject that is known only by its group. A restored cluster
-// gives out the ids of groups anew, so in an earlier life that id may be another tenant's. flags
-// select that life.
-func (s Subject) lookInEarlierLife(flags []string) string {
+// lookInEarlierTimeline is the advice for a subject that is known only by its group. A restored
+// cluster gives out the ids of groups anew, so in an earlier timeline that id may be another
+// tenant's. flags select that timeline.
+func (s Subject) lookInEarlierTimeline(flags []string) string {
 	look := slices.Concat(textutil.Command{"flotilla", "backup", "list", s.OwnName}, flags)
 	advice := fmt.Sprintf("see `%s`; its groups have other ids", look)
 	if s.Owner != 0 && s.Name == s.OwnName {

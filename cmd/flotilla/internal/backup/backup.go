@@ -89,7 +89,7 @@ func Command(sh *shell.Shell) *cli.Command {
 					append(s3Flags("on this machine"), cmdline.Text("from", "",
 						from))...,
 				),
-				Action: sh.Action(backupLives),
+				Action: sh.Action(backupTimelines),
 			},
 			{
 				Name:      "verify",
@@ -214,13 +214,13 @@ func backupList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 			return err
 		}
 		if len(spans) == 0 && name != "" {
-			// A running keyspace will be shipped only to the cluster's current life (its history
-			// since the last restore or recovery). With --life, another life may be meant, so do
-			// not suggest waiting for the keyspace.
+			// A running keyspace will be shipped only to the cluster's current timeline (its
+			// history since the last restore or recovery). With --life, another timeline may be
+			// meant, so do not suggest waiting for the keyspace.
 			if s.Given("life") {
 				runningKeyspaces = nil
 			}
-			return suggestOtherLives(c.BaseCtx, r, name, notInBackup(name, runningKeyspaces))
+			return suggestOtherTimelines(c.BaseCtx, r, name, notInBackup(name, runningKeyspaces))
 		}
 
 		if name != "" && clusterHasAny {

@@ -37,7 +37,7 @@ import (
 // exit codes with advice, and prints the result. The restore writes the data directory of a single
 // node. The operator then starts that node, and the others join it.
 //
-// A backup may hold several histories of a cluster, each of which is called a life.
+// A backup may hold several histories of a cluster, each of which is called a timeline.
 func ClusterRestoreCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
 		Name:  "restore",
@@ -191,7 +191,7 @@ func classifyClusterRestoreError(err error) error {
 	case exit.HasCause[*preflight.Refusal](err):
 		return exit.Named(exit.Refused, "unsafe", err,
 			"nothing was restored; for a drill, give the node another address; to give up the old cluster's later writes, add --accept-loss")
-	case errors.Is(err, clusterrestore.ErrLives):
+	case errors.Is(err, clusterrestore.ErrTimelines):
 		return exit.New(
 			exit.Precondition,
 			err,
@@ -233,7 +233,7 @@ type clusterRestoreResult struct {
 	Cluster   string                 `json:"cluster"`
 	ClusterID string                 `json:"cluster_id,omitzero"`
 	Backup    string                 `json:"backup,omitzero"`
-	Life      string                 `json:"life,omitzero"`
+	Timeline  string                 `json:"life,omitzero"`
 	Groups    []clusterrestore.Group `json:"groups"`
 	Losses    []string               `json:"losses"`
 	Notes     []string               `json:"notes"`
@@ -243,8 +243,8 @@ type clusterRestoreResult struct {
 // printClusterRestore prints r. If next is nil, nothing was restored and r is only a plan.
 func printClusterRestore(sh *shell.Shell, mode string, r *clusterrestore.Result, next []step) error {
 	lines := []string{restoredGroupsTable(r.Groups), ""}
-	if r.Life != "" {
-		lines = append(lines, fmt.Sprintf("read the backup at %s (timeline %s)", r.Backup, r.Life))
+	if r.Timeline != "" {
+		lines = append(lines, fmt.Sprintf("read the backup at %s (timeline %s)", r.Backup, r.Timeline))
 	}
 
 	for _, loss := range r.Losses {
@@ -255,7 +255,7 @@ func printClusterRestore(sh *shell.Shell, mode string, r *clusterrestore.Result,
 		Restored: next != nil,
 		Cluster:  r.Cluster,
 		Backup:   r.Backup,
-		Life:     r.Life,
+		Timeline: r.Timeline,
 		Groups:   r.Groups,
 		Losses:   append([]string{}, r.Losses...),
 		Notes:    append([]string{}, r.Notes...),

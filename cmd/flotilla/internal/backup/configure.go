@@ -29,7 +29,7 @@ func backupConfigure(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 			return err
 		}
 		change := settingsChange{was: was, next: given, meansUnencrypted: unencrypted}
-		change.keepPlaceAndKeys(s.Given)
+		change.keepLocationAndKeys(s.Given)
 		if change.next.To == "" {
 			return exit.New(exit.Usage, errors.New("--to is missing"), "the cluster has no backup, so name its location")
 		}
@@ -101,9 +101,9 @@ func readBackupSettings(s *cmdline.Settings) catalog.Backup {
 	return b
 }
 
-// keepPlaceAndKeys fills in the present place and keys where their flags are omitted. The flags for
-// S3 describe a place, so they do not pass to another.
-func (c *settingsChange) keepPlaceAndKeys(isGiven func(flag string) bool) {
+// keepLocationAndKeys fills in the present place and keys where their flags are omitted. The flags
+// for S3 describe a place, so they do not pass to another.
+func (c *settingsChange) keepLocationAndKeys(isGiven func(flag string) bool) {
 	if c.forgetsKeys() {
 		c.next.Recipients = c.was.Recipients
 	}

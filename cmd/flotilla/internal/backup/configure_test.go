@@ -35,14 +35,14 @@ func TestAnOmittedFlagKeepsItsValue(t *testing.T) {
 	} {
 		c, want := settingsChange{was: was, next: tc.given}, was
 		tc.change(&want)
-		c.keepPlaceAndKeys(func(flag string) bool { return slices.Contains(tc.blank, flag) })
+		c.keepLocationAndKeys(func(flag string) bool { return slices.Contains(tc.blank, flag) })
 		if err := c.keepDurations(); err != nil || !c.next.Equal(want) {
 			t.Errorf("with %s, the settings are %+v, want %+v: %v", name, c.next, want, err)
 		}
 	}
 
 	c := settingsChange{was: was, meansUnencrypted: true}
-	c.keepPlaceAndKeys(func(string) bool { return false })
+	c.keepLocationAndKeys(func(string) bool { return false })
 	if len(c.next.Recipients) > 0 {
 		t.Error("--unencrypted keeps the keys")
 	}

@@ -7,8 +7,8 @@
 //	configure.go        changes its settings, and keeps those that are omitted
 //	guards.go           says what a change of its settings gives up, and refuses a slip
 //	source.go           finds and opens the backup that a command reads
-//	lives.go            lists the lives (histories) in a backup, and finds the cluster's own
-//	settle.go           lists and settles the writes that only an earlier life has
+//	timelines.go            lists the timelines (histories) in a backup, and finds the cluster's own
+//	settle.go           lists and settles the writes that only an earlier timeline has
 //	running.go          asks the cluster about the keyspaces that the backup is compared with
 //	verifyahead.go      fails a verified backup that is ahead of a running keyspace
 //	verifylag.go        says how far a verified backup is behind the running keyspaces

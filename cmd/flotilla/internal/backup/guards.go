@@ -30,7 +30,7 @@ type settingsChange struct {
 // askForLast sets c.last. A failure stops only a command that omits --keep, since another may be
 // the one that repairs the backup.
 func (c *settingsChange) askForLast(ctx context.Context, nodes ops.Sender) {
-	c.last, c.lastErr = ops.ShowLastSettings.Call(ctx, nodes, ops.PlaceOf(c.next))
+	c.last, c.lastErr = ops.ShowLastSettings.Call(ctx, nodes, ops.LocationOf(c.next))
 	if c.lastErr != nil && c.goesTo(c.was.To, c.next.Endpoint) {
 		// Only the nodes can tell whether two endpoints are one server, so assume that they are.
 		c.last, c.lastErr = ops.LastSettingsOf(c.was), nil
@@ -41,7 +41,7 @@ func (c *settingsChange) askForLast(ctx context.Context, nodes ops.Sender) {
 // goesTo reports whether the next settings name that place, however they spell it.
 func (c *settingsChange) goesTo(to, endpoint string) bool {
 	next := bucket.Location{URL: c.next.To, Endpoint: c.next.Endpoint}
-	return next.Place() == bucket.Location{URL: to, Endpoint: endpoint}.Place()
+	return next.Canonical() == bucket.Location{URL: to, Endpoint: endpoint}.Canonical()
 }
 
 // endsEncryption reports whether the change would turn the encryption off, although the operator

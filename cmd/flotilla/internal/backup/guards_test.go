@@ -68,7 +68,7 @@ func TestGuardsHoldWhateverCameInBetween(t *testing.T) {
 	}
 }
 
-func TestGuardsOfAMoveToANewPlace(t *testing.T) {
+func TestGuardsOfAMoveToANewLocation(t *testing.T) {
 	c := settingsChange{was: usualSettings, next: catalog.Backup{To: "/b", EverySeconds: 600, Recipients: []string{"x"}}}
 	wantCosts(t, c.costs(), "stays behind at /a", "--every rises", "1 of 2 keys")
 	c.next.Recipients = nil
@@ -87,7 +87,7 @@ func TestGuardsOfAMoveToANewPlace(t *testing.T) {
 	wantCosts(t, stopCosts(catalog.Backup{}))
 }
 
-func TestGuardsOfAPlaceWithAnotherHistory(t *testing.T) {
+func TestGuardsOfALocationWithAnotherHistory(t *testing.T) {
 	next := catalog.Backup{To: "/a", KeepSeconds: daySeconds, EverySeconds: 60}
 	c := settingsChange{next: next, last: ops.LastSettingsOf(usualSettings)}
 	wantCosts(t, c.costs(), "to 1d for what is backed up from now on", "was encrypted")

@@ -69,12 +69,12 @@ func backupHistory(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 				q.TakenOver = x.takenOver
 				h, err = x.reader.KeyHistory(ctx, q)
 			}
-			if err != nil || h.MayLackWrites {
+			if err != nil || h.MayMissWrites {
 				return err
 			}
 			// Damage after --until must not end the command, but it may hide a takeover.
 			isTakenOver, err := x.isTakenOver(ctx, h.Group, h.Latest, shipped)
-			h.MayLackWrites = isTakenOver || err != nil
+			h.MayMissWrites = isTakenOver || err != nil
 			return nil
 		})
 		if err != nil {

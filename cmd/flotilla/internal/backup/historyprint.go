@@ -39,8 +39,8 @@ type markerJSON struct {
 	Time     string           `json:"time"`
 	Revision int64            `json:"revision"`
 	After    string           `json:"after,omitempty"`
-	// MayLackWrites is set only in the last line.
-	MayLackWrites bool `json:"may_lack_writes,omitempty"`
+	// MayMissWrites is set only in the last line.
+	MayMissWrites bool `json:"may_lack_writes,omitempty"`
 }
 
 // printHistory prints the entries of h, and then where they end.
@@ -54,9 +54,9 @@ func (f historyFormat) printHistory(ctx context.Context, out io.Writer, h *backu
 			return err
 		}
 	}
-	end := markerJSON{Type: "end", Time: formatTime(judged.reach), Revision: h.Revision, MayLackWrites: h.MayLackWrites}
+	end := markerJSON{Type: "end", Time: formatTime(judged.reach), Revision: h.Revision, MayMissWrites: h.MayMissWrites}
 	return printLine(out, f.mode, end, func() string {
-		if end.MayLackWrites {
+		if end.MayMissWrites {
 			return fmt.Sprintf("%s  revision %d: the list ends here; by this time there may have been further writes, at another site or lost in a recovery",
 				end.Time, end.Revision)
 		}

@@ -41,7 +41,7 @@ func (x *past) endOf(h *backup.KeyHistory, until time.Time, shipped shipping) (e
 	switch {
 	case !h.Latest || (!until.IsZero() && !end.reach.Before(until)):
 		// The list reaches --until, or h.Missing says why not.
-	case !x.isPresentLife:
+	case !x.isPresentTimeline:
 		end.isEarly, end.isUnconfirmed = !until.IsZero(), until.IsZero()
 	case h.Group == x.live.Group:
 		// The revision shows what no time could: that a busy keyspace was listed up to the moment
@@ -81,7 +81,7 @@ func (x *past) checkComplete(h *backup.KeyHistory, end historyEnd) error {
 	case h.Missing != nil:
 		return incomplete(h.Missing, "choose --since and --until on one side of that; "+
 			"another site or a former location of the backup may have the rest, which --from reads")
-	case h.MayLackWrites:
+	case h.MayMissWrites:
 		return incomplete(
 			fmt.Errorf("%s may have had further writes in this period, at another site or lost in a recovery", x.name),
 			"if another site took the writes, read its backup with --from; before a recovery, give an earlier --until")

@@ -39,9 +39,9 @@ type past struct {
 	group wire.GroupID
 	// isOwn says that reader reads what the cluster uploads to.
 	isOwn bool
-	// isPresentLife says that reader reads the cluster's present life, so that a group's id means
-	// the same in both. With --from that may be a copy of the backup, or a former location.
-	isPresentLife bool
+	// isPresentTimeline says that reader reads the cluster's present timeline, so that a group's id
+	// means the same in both. With --from that may be a copy of the backup, or a former location.
+	isPresentTimeline bool
 	// live describes the keyspace that has the name now. Its Group is 0 if there is none.
 	live ops.DescribedKeyspace
 	// hasGroupFlag says that the command takes --group.
@@ -114,7 +114,7 @@ func (x *past) open(ctx context.Context, source backup.Source, fn func(*past) er
 	stop := shell.SurviveBrokenPipes()
 	defer stop()
 	x.isOwn = isOwnBackup(x.Connection, x.reader, source)
-	x.isPresentLife = x.isOwn || (x.Client != nil && isOwnBackup(x.Connection, x.reader, backup.Source{Life: x.reader.Life()}))
+	x.isPresentTimeline = x.isOwn || (x.Client != nil && isOwnBackup(x.Connection, x.reader, backup.Source{Timeline: x.reader.Timeline()}))
 	return fn(x)
 }
 
@@ -141,7 +141,7 @@ func (x *past) classify(err error) error {
 		}
 		return exit.Named(exit.Refused, "other_tenant", err, hint)
 	}
-	err = suggestOtherLives(x.BaseCtx, x.reader, x.name, err)
+	err = suggestOtherTimelines(x.BaseCtx, x.reader, x.name, err)
 	if errors.Is(err, backup.ErrNoMoment) && !exit.HasCause[*exit.Error](err) && !exit.HasCause[*backup.ObjectError](err) {
 		return exit.New(exit.Precondition, err,
 			"'flotilla backup list' shows what this location has; if the backup has moved since, name its former location with --from")
@@ -249,7 +249,7 @@ type shipping struct {
 // awaitShipping asks for the live keyspace's revision, and waits a limited time until the backup
 // has that. It does not wait if the backup seems to have passed m.
 func (x *past) awaitShipping(m backup.Moment) (s shipping) {
-	if !x.isPresentLife || x.live.Group == 0 {
+	if !x.isPresentTimeline || x.live.Group == 0 {
 		return s
 	}
 	bar := x.sh.Progress()

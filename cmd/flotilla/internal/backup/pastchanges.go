@@ -46,10 +46,10 @@ func (x *past) changeOf(first, last int64, keys []mvccwire.KeyRange) (set *backu
 // reachesLiveKeyspace reports whether the search for later writes has seen all that the live
 // keyspace had when the search began.
 func (x *past) reachesLiveKeyspace(set *backup.ChangeSet, shipped shipping) bool {
-	if x.isPresentLife {
+	if x.isPresentTimeline {
 		return shipped.isAllIn(set.EndGroup, set.EndRevision)
 	}
-	// The groups of another life have other ids, and its later revisions may be another site's.
+	// The groups of another timeline have other ids, and its later revisions may be another site's.
 	live := runningKeyspaces(x.Connection, x.name)[x.live.Group]
 	return serving.HasLeader(live.State) && live.Measured && live.Revision == set.EndRevision
 }

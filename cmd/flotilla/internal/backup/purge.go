@@ -92,8 +92,8 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 			return classifyPurgeError(err)
 		}
 
-		// The purge has not touched the other lives, so tell the operator about them.
-		others, err := reader.OtherLives(c.BaseCtx)
+		// The purge has not touched the other timelines, so tell the operator about them.
+		others, err := reader.OtherTimelines(c.BaseCtx)
 		if err != nil {
 			return exit.New(exit.Unavailable, err, "this timeline of the backup is purged; check for others: flotilla backup lives")
 		}

@@ -45,7 +45,7 @@ type purgeChoice struct {
 	acceptsUnchecked bool
 	// source has the flags that chose the backup, for the commands that are advised.
 	source []string
-	// place is source without the life.
+	// place is source without the timeline.
 	place []string
 }
 
@@ -324,10 +324,10 @@ func (q *purgeChoice) notFound(c connect.Connection, reader *backup.Reader, rest
 		cause := fmt.Errorf("%w: it has nothing of the last keyspace %s", backup.ErrNoMoment, q.name)
 		return exit.New(exit.Precondition, nothingToPurge{cause}, strings.Join(rest, "; "))
 	}
-	// The keyspace may be in another life, which is a separate history of the cluster in the same
-	// place, such as the one before a restore.
+	// The keyspace may be in another timeline, which is a separate history of the cluster in the
+	// same place, such as the one before a restore.
 	cause := fmt.Errorf("%w: it has no keyspace %s", backup.ErrNoMoment, q.name)
-	return suggestOtherLives(c.BaseCtx, reader, q.name, nothingToPurge{cause})
+	return suggestOtherTimelines(c.BaseCtx, reader, q.name, nothingToPurge{cause})
 }
 
 // notDeleted returns the refusal for the chosen keyspaces that still exist.

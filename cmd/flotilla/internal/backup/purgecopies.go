@@ -156,7 +156,7 @@ func (s *search) adviseOnFollower(f catalog.Follower) (advice string, _ error) {
 
 // endOfFollower says how a purge learns that f has deleted its copy.
 func endOfFollower(f catalog.Follower) string {
-	if f.Life == 0 || f.HasAny {
+	if f.HistoryHash == 0 || f.HasAny {
 		return "; flotilla cannot check that cluster"
 	}
 	return "; a declared standby whose upgrade is finalized, and that has never had a backup, " +

@@ -35,7 +35,7 @@ func TestAFollowerCountsForEachTenantThatItMayHave(t *testing.T) {
 			plan:        purgePlan{purged: []backup.Namesake{{Tenant: shop}}},
 			past:        func() ([]backup.PastKeyspace, error) { return c.past, nil },
 		}
-		got, err := s.adviseOnFollower(catalog.Follower{Life: 1, Tenants: []uint64{c.follows}})
+		got, err := s.adviseOnFollower(catalog.Follower{HistoryHash: 1, Tenants: []uint64{c.follows}})
 		if err != nil || !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
 			t.Errorf("%s: got %q, %v; want %q", name, got, err, c.want)
 		}

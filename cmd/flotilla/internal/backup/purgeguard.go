@@ -10,14 +10,14 @@ import (
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/exit"
-	"flotilla/internal/admin/preflight"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/preflight"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
 )
 
 // checkClusterIsLost guards "backup purge --force", which is for the backup of a lost cluster. It
-// refuses if the cluster answers, still has one of groups, and writes to the life that reader
+// refuses if the cluster answers, still has one of groups, and writes to the timeline that reader
 // reads. It asks at the endpoints in s, and at the addresses in the saved catalog. Without a
 // client's certificate it cannot ask, and lets the purge go on.
 func checkClusterIsLost(ctx context.Context, s *cmdline.Settings, reader *backup.Reader, groups []wire.GroupID) error {
@@ -33,7 +33,7 @@ func checkClusterIsLost(ctx context.Context, s *cmdline.Settings, reader *backup
 
 	err = preflight.Check(ctx, c, preflight.Purge(reader.Cluster().String(), groups))
 	refusal, refused := errors.AsType[*preflight.Refusal](err)
-	if refused && hasLeftLife(ctx, *cfg, refusal.Answered, reader) {
+	if refused && hasLeftTimeline(ctx, *cfg, refusal.Answered, reader) {
 		return nil
 	}
 	return err
@@ -46,7 +46,7 @@ func checkNoOtherWriter(c connect.Connection, reader *backup.Reader) error {
 	var heartbeat ops.Heartbeat
 	isOwn := func() (_ bool, err error) {
 		if c.Client != nil {
-			heartbeat, err = ops.ShowHeartbeat.Call(c.BaseCtx, connect.PerRequest{Connection: c}, ops.BackupPlace{})
+			heartbeat, err = ops.ShowHeartbeat.Call(c.BaseCtx, connect.PerRequest{Connection: c}, ops.BackupLocation{})
 		}
 		if errors.Is(err, client.ErrUsage) {
 			return true, nil // A node of 0.9 knows no heartbeat.
@@ -67,10 +67,11 @@ func checkNoOtherWriter(c connect.Connection, reader *backup.Reader) error {
 	return exit.New(exit.Refused, cause, "if that one has deleted it, purge it there, without --from and --force")
 }
 
-// hasLeftLife reports whether the cluster of the nodes holders no longer writes to the life that
-// reader reads, because it has begun another or has stopped its backup. Only a holder with a leader
-// of group 0 is asked. Any other may be out of date, and the endpoints may be another cluster's.
-func hasLeftLife(ctx context.Context, cfg client.Config, holders preflight.Answers, reader *backup.Reader) bool {
+// hasLeftTimeline reports whether the cluster of the nodes holders no longer writes to the timeline
+// that reader reads, because it has begun another or has stopped its backup. Only a holder with a
+// leader of group 0 is asked. Any other may be out of date, and the endpoints may be another
+// cluster's.
+func hasLeftTimeline(ctx context.Context, cfg client.Config, holders preflight.Answers, reader *backup.Reader) bool {
 	led := holders.Filter(func(a preflight.Answer) bool { return a.Report != nil && a.Report.Led() })
 	if len(led) == 0 {
 		return false
@@ -85,7 +86,7 @@ func hasLeftLife(ctx context.Context, cfg client.Config, holders preflight.Answe
 	ctx, cancel := context.WithTimeout(ctx, connect.CostTimeout)
 	defer cancel()
 	settings, err := c.BackupSettings(ctx)
-	return err == nil && (settings.IsZero() || cmp.Or(settings.Life, reader.Cluster().String()) != reader.Life())
+	return err == nil && (settings.IsZero() || cmp.Or(settings.Timeline, reader.Cluster().String()) != reader.Timeline())
 }
 
 // savedAddresses returns the addresses of the members in the backup's newest catalog. It returns

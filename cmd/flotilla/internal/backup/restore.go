@@ -112,10 +112,10 @@ type restorer struct {
 	lossWarnings []string
 	// gapWarnings say that later writes may be at another place of the backup.
 	gapWarnings []string
-	// presentLife is set if the user wants the latest state of whichever life the cluster writes
-	// to. It has the flags for reading that.
-	presentLife *backup.Source
-	// group is the value of --group, or 0. named has the place and the life that the user has
+	// presentTimeline is set if the user wants the latest state of whichever timeline the cluster
+	// writes to. It has the flags for reading that.
+	presentTimeline *backup.Source
+	// group is the value of --group, or 0. named has the place and the timeline that the user has
 	// given.
 	group wire.GroupID
 	named backup.Source
@@ -167,19 +167,19 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 			return exit.ClassifyFileError(x.fromFile(s.Text("from")))
 		}
 
-		// A recovery of the cluster starts a new life, a separate history in the backup. A keyspace
-		// that has had no quorum since then is only in the earlier life (newestCopy.Earlier). Read
-		// that life, unless the user has named a backup.
-		inEarlierLife := x.newestCopy.Earlier && source.URL == "" && source.Cluster == "" && source.Life == ""
-		if inEarlierLife {
-			source.Life = x.newestCopy.Life
+		// A recovery of the cluster starts a new timeline, a separate history in the backup. A
+		// keyspace that has had no quorum since then is only in the earlier timeline
+		// (newestCopy.Earlier). Read that timeline, unless the user has named a backup.
+		inEarlierTimeline := x.newestCopy.Earlier && source.URL == "" && source.Cluster == "" && source.Timeline == ""
+		if inEarlierTimeline {
+			source.Timeline = x.newestCopy.Timeline
 			sh.PrintNotes([]string{
-				fmt.Sprintf("the backup has %s only in an earlier history, so life %s is read", x.name, source.Life),
+				fmt.Sprintf("the backup has %s only in an earlier history, so life %s is read", x.name, source.Timeline),
 			})
 		}
 
-		if source.URL == "" && source.Cluster == "" && source.Life == "" && moment == (backup.Moment{}) {
-			x.presentLife = &source
+		if source.URL == "" && source.Cluster == "" && source.Timeline == "" && moment == (backup.Moment{}) {
+			x.presentTimeline = &source
 		}
 		r, err := openNamedOrOwnBackup(ctx, c, source)
 		if errors.Is(err, errNoBackup) {
@@ -192,15 +192,16 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 		// The running cluster ships this keyspace to the backup that is being read if that backup
 		// is its own, and it still has the keyspace.
 		x.readsOwn = !x.isLostKeyspace(r) && isOwnBackup(c, r, source)
-		clusterShips := x.group == 0 && (x.readsOwn || (inEarlierLife && !x.isLostKeyspace(r)))
+		clusterShips := x.group == 0 && (x.readsOwn || (inEarlierTimeline && !x.isLostKeyspace(r)))
 		return classifyBackupError(x.fromBackup(r, moment, clusterShips))
 	})
 }
 
-// isLostKeyspace reports whether the keyspace is only in the backup (newestCopy.Only), in the life
-// that r reads. The cluster's catalog lacks it, so the cluster cannot say how far it is shipped.
+// isLostKeyspace reports whether the keyspace is only in the backup (newestCopy.Only), in the
+// timeline that r reads. The cluster's catalog lacks it, so the cluster cannot say how far it is
+// shipped.
 func (x *restorer) isLostKeyspace(r *backup.Reader) bool {
-	return x.newestCopy.Only && x.newestCopy.Life == r.Life()
+	return x.newestCopy.Only && x.newestCopy.Timeline == r.Timeline()
 }
 
 // recoverHint names the command that recovers a keyspace from a surviving replica.
@@ -260,7 +261,7 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, clust
 			shippedUpTo = time.Time{} // no change is older than this, so nothing is waited for
 		}
 		live = x.awaitLive(shippedUpTo)
-		next, err := x.openIfLifeChanged(reader)
+		next, err := x.openIfTimelineChanged(reader)
 		if err != nil {
 			return err
 		} else if next != nil {
@@ -288,7 +289,7 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, clust
 	}
 	earlierOnPurpose := clusterShips && moment != (backup.Moment{})
 	isNewest := state.Group == x.newestCopy.Group && state.Revision >= x.newestCopy.Revision
-	nodeCannotRead := clusterShips && x.newestCopy.Life == ""
+	nodeCannotRead := clusterShips && x.newestCopy.Timeline == ""
 	if earlierOnPurpose || isNewest || nodeCannotRead {
 		// Drop the cluster's warnings about later writes in these cases:
 		//   - The user has chosen an earlier point on purpose.
@@ -308,27 +309,28 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, clust
 	if err := x.sendState(reader, state, clusterShips); err != nil {
 		return err
 	}
-	if x.named.Life != "" || (moment == (backup.Moment{}) && x.presentLife == nil) {
+	if x.named.Timeline != "" || (moment == (backup.Moment{}) && x.presentTimeline == nil) {
 		x.settleRestored(reader, state)
 	}
 	return nil
 }
 
-// openIfLifeChanged returns a reader of the cluster's present life, if that is wanted and is no
-// longer the one that was opened. The changes that were waited for have then gone to the new life.
-// Otherwise it returns nil.
-func (x *restorer) openIfLifeChanged(opened *backup.Reader) (*backup.Reader, error) {
-	if x.presentLife == nil {
+// openIfTimelineChanged returns a reader of the cluster's present timeline, if that is wanted and
+// is no longer the one that was opened. The changes that were waited for have then gone to the new
+// timeline. Otherwise it returns nil.
+func (x *restorer) openIfTimelineChanged(opened *backup.Reader) (*backup.Reader, error) {
+	if x.presentTimeline == nil {
 		return nil, nil
 	}
 	ctx, cancel := context.WithTimeout(x.BaseCtx, x.Timeout)
 	defer cancel()
-	// The first life has no id in the settings. If they cannot be read, keep the opened life.
+	// The first timeline has no id in the settings. If they cannot be read, keep the opened
+	// timeline.
 	settings, err := x.BackupSettings(ctx)
-	if err != nil || settings.Life == "" || settings.Life == opened.Life() {
+	if err != nil || settings.Timeline == "" || settings.Timeline == opened.Timeline() {
 		return nil, nil
 	}
-	return openNamedOrOwnBackup(ctx, x.Connection, *x.presentLife)
+	return openNamedOrOwnBackup(ctx, x.Connection, *x.presentTimeline)
 }
 
 // hasShippedRevision reports whether the running keyspace has shipped the given revision. It is
@@ -447,12 +449,12 @@ func (x *restorer) refuseIfEarlierHadData(r *backup.Reader) error {
 	if err != nil || !found {
 		return err
 	}
-	life, moment := earlier.Flags(r.Life())
+	timeline, moment := earlier.Flags(r.Timeline())
 	return exit.New(exit.Precondition,
 		fmt.Errorf("the last keyspace %s was never written to, but the backup has an earlier one up to revision %d",
 			x.name, earlier.Revision),
 		fmt.Sprintf("nothing was changed; add %s for the earlier one, or --revision %d for the empty one",
-			life+moment, backup.EmptyRevision))
+			timeline+moment, backup.EmptyRevision))
 }
 
 // checkEarlierKeyspace is called if state belongs to an earlier keyspace of the same name.

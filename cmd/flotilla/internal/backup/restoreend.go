@@ -51,7 +51,7 @@ func (x *restorer) readState(r *backup.Reader, m backup.Moment) (*backup.State, 
 	state, err := r.RestoreNamesake(ctx, x.name, x.group, m)
 	endListing()
 	if err != nil {
-		return nil, suggestOtherLives(x.BaseCtx, r, x.name, classifyInexactTime(err, "--revision"))
+		return nil, suggestOtherTimelines(x.BaseCtx, r, x.name, classifyInexactTime(err, "--revision"))
 	}
 	return state, nil
 }

@@ -20,7 +20,7 @@ import (
 )
 
 // settleCommand returns "backup settle", which ends the warning about the writes that an earlier
-// life of the backup has and the cluster lacks.
+// timeline of the backup has and the cluster lacks.
 func settleCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
 		Name:      "settle",
@@ -36,15 +36,15 @@ func settleCommand(sh *shell.Shell) *cli.Command {
 
 // settledLine is the JSON form of a line of "backup settle".
 type settledLine struct {
-	ops.Lacking
+	ops.MissingWrites
 	Command string `json:"command"`
 }
 
 func backupSettle(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	q := ops.LackingRequest{Life: strings.ToLower(s.Text("life")), Keyspace: readOptionalName(s)}
+	q := ops.MissingWritesRequest{Timeline: strings.ToLower(s.Text("life")), Keyspace: readOptionalName(s)}
 	dryRun, yes := s.On("dry-run"), s.On("yes")
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
-		list, err := ops.ShowLacking.Call(ctx, c, q)
+		list, err := ops.ShowMissingWrites.Call(ctx, c, q)
 		if err == nil && !dryRun && len(list.Keyspaces) > 0 {
 			loss := shell.Loss{
 				Question: "Do without them?",
@@ -57,20 +57,20 @@ func backupSettle(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 						return err
 					}
 				}
-				list, err = ops.SettleLacking.Call(ctx, c, q)
+				list, err = ops.SettleMissingWrites.Call(ctx, c, q)
 				return err
 			})
 		}
 		if err != nil {
 			return err
 		}
-		return printLacking(sh, c.Mode, list)
+		return printMissingWrites(sh, c.Mode, list)
 	})
 }
 
 // checkStillListed fails if q covers other writes now than those that the question has shown.
-func checkStillListed(ctx context.Context, c connect.Connection, q ops.LackingRequest, shown ops.LackingList) error {
-	now, err := ops.ShowLacking.Call(ctx, c, q)
+func checkStillListed(ctx context.Context, c connect.Connection, q ops.MissingWritesRequest, shown ops.MissingWritesList) error {
+	now, err := ops.ShowMissingWrites.Call(ctx, c, q)
 	if err == nil && (now.More != shown.More || !slices.Equal(now.Keyspaces, shown.Keyspaces)) {
 		changed := errors.New("nothing was settled, because the list has changed since the question")
 		return exit.New(exit.Precondition, changed, "repeat the command")
@@ -78,7 +78,7 @@ func checkStillListed(ctx context.Context, c connect.Connection, q ops.LackingRe
 	return err
 }
 
-func describeSettling(list ops.LackingList) string {
+func describeSettling(list ops.MissingWritesList) string {
 	what := "earlier changes"
 	if name := list.Keyspaces[0].Keyspace; name != "" {
 		what = "writes of keyspace " + name
@@ -89,7 +89,7 @@ func describeSettling(list ops.LackingList) string {
 	return "status no longer warns that the cluster lacks " + what + "; they stay in the backup"
 }
 
-func printLacking(sh *shell.Shell, mode string, list ops.LackingList) (err error) {
+func printMissingWrites(sh *shell.Shell, mode string, list ops.MissingWritesList) (err error) {
 	if list.More > 0 {
 		sh.PrintNotes([]string{fmt.Sprintf("%d more are not listed", list.More)})
 	}
@@ -110,22 +110,22 @@ func printLacking(sh *shell.Shell, mode string, list ops.LackingList) (err error
 	return t.Print(sh.Out)
 }
 
-// settleRestored ends the warning about a keyspace that was just restored from the life that r
-// reads, if that is an earlier life. The state may be an older one, or from a stale copy of the
+// settleRestored ends the warning about a keyspace that was just restored from the timeline that r
+// reads, if that is an earlier timeline. The state may be an older one, or from a stale copy of the
 // backup, so the cluster checks that it has the writes. The restore is done, so a failure is only
 // noted.
 func (x *restorer) settleRestored(r *backup.Reader, state *backup.State) {
 	ctx, cancel := x.OperationContext()
 	defer cancel()
-	restored := ops.LackingRequest{
-		Life:     r.Life(),
+	restored := ops.MissingWritesRequest{
+		Timeline: r.Timeline(),
 		Keyspace: x.name,
 		Group:    state.Group,
 		Revision: state.Revision,
 		Time:     state.Time.UnixMilli(),
-		Place:    x.named.URL,
+		Location: x.named.URL,
 	}
-	_, err := ops.SettleLacking.Call(ctx, x.Connection, restored)
+	_, err := ops.SettleMissingWrites.Call(ctx, x.Connection, restored)
 	// ErrUsage comes from a node without the backup, which gives no such warning.
 	if err != nil && !errors.Is(err, client.ErrUsage) {
 		x.sh.PrintNotes([]string{

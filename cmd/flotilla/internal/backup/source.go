@@ -41,8 +41,8 @@ func s3Flags(where string) []cli.Flag {
 // backup.Source, which says what to read:
 //   - The place (--from) is a directory or an S3 bucket. It may hold the backups of several
 //     clusters.
-//   - A life (--life) is one history of a cluster in that place. Each restore or recovery of the
-//     cluster starts a new life.
+//   - A timeline (--life) is one history of a cluster in that place. Each restore or recovery of
+//     the cluster starts a new timeline.
 //   - The identity files (--identity) have the private keys that decrypt the backup, in the format
 //     of the encryption tool age.
 //
@@ -55,8 +55,8 @@ func sourceFlags(from string, more ...cli.Flag) []cli.Flag {
 	)
 }
 
-// readerFlags returns the flags that say how to reach a backup, which cluster and life to read, and
-// how to decrypt it.
+// readerFlags returns the flags that say how to reach a backup, which cluster and timeline to read,
+// and how to decrypt it.
 func readerFlags() []cli.Flag {
 	return append(s3Flags("on this machine"),
 		cmdline.Text("cluster-id", "", "the `ID` of the cluster whose backup is read, if the location holds several"),
@@ -70,7 +70,7 @@ func identityFlag() cli.Flag {
 }
 
 // OwnSourceFlags returns the flags of a command that reads the cluster's own backup and chooses
-// among its lives (histories) automatically.
+// among its timelines (histories) automatically.
 func OwnSourceFlags() []cli.Flag {
 	return append(s3Flags("on this machine"),
 		cmdline.Text("from", "", "the `PLACE` of the cluster's backup, if it has moved, is a copy, or has another name on this machine"),
@@ -107,7 +107,7 @@ func readLocation(s *cmdline.Settings) bucket.Location {
 // readSource returns the backup.Source that the flags of sourceFlags describe.
 func readSource(s *cmdline.Settings) backup.Source {
 	source := ReadOwnSource(s)
-	source.Cluster, source.Life = s.Text("cluster-id"), s.Text("life")
+	source.Cluster, source.Timeline = s.Text("cluster-id"), s.Text("life")
 	source.ExactTimes = true
 	return source
 }
@@ -132,7 +132,7 @@ func openNamedOrOwnBackup(
 var errNoBackup = errors.New("the cluster has no continuous backup")
 
 // ownSource fills in the place of the cluster's own backup in source. Unless source names a cluster
-// or a life, it also chooses the life that the cluster writes to now.
+// or a timeline, it also chooses the timeline that the cluster writes to now.
 func ownSource(ctx context.Context, c connect.Connection, source backup.Source) (backup.Source, error) {
 	b, err := c.BackupSettings(ctx)
 	if err != nil {
@@ -146,8 +146,8 @@ func ownSource(ctx context.Context, c connect.Connection, source backup.Source) 
 		)
 	}
 	source = keyspacerestore.Locate(source, b)
-	if source.Cluster == "" && source.Life == "" {
-		source.Life, err = currentLife(ctx, c)
+	if source.Cluster == "" && source.Timeline == "" {
+		source.Timeline, err = currentTimeline(ctx, c)
 	}
 	return source, err
 }
@@ -164,9 +164,9 @@ func openBackup(ctx context.Context, source backup.Source) (*backup.Reader, erro
 // withBackup calls fn with a reader r of a backup. With --from it reads that place, and needs no
 // cluster. Otherwise it connects to the cluster, and reads the cluster's own backup.
 //
-// In the Connection that fn gets, Client is set only if r reads the life that the running cluster
-// writes to (isOwnBackup). Otherwise Client is nil, because the groups in the backup are unrelated
-// to those of the cluster.
+// In the Connection that fn gets, Client is set only if r reads the timeline that the running
+// cluster writes to (isOwnBackup). Otherwise Client is nil, because the groups in the backup are
+// unrelated to those of the cluster.
 func withBackup(
 	ctx context.Context,
 	sh *shell.Shell,

@@ -136,7 +136,7 @@ func recoveryRemarks(r *disaster.Result) (lines []string) {
 	}
 	// NewIncarnation says that the backup has begun a new life, which is a separate history.
 	if slices.ContainsFunc(r.Groups, func(g ops.GroupRecovery) bool { return g.NewIncarnation }) {
-		lines = append(lines, newLifeText)
+		lines = append(lines, newTimelineText)
 	}
 
 	for _, note := range r.Notes {
@@ -148,7 +148,7 @@ func recoveryRemarks(r *disaster.Result) (lines []string) {
 	return lines
 }
 
-const newLifeText = "the backup may have later writes, so it is kept and a new timeline starts beside it: see 'flotilla backup lives'"
+const newTimelineText = "the backup may have later writes, so it is kept and a new timeline starts beside it: see 'flotilla backup lives'"
 
 // catalogLine says what becomes of group 0 and of the lost nodes. Group 0 has either kept its
 // quorum, or goes on from the most advanced surviving replica, which is at the node r.Source.
@@ -276,7 +276,7 @@ func missingInGroup(g *ops.GroupRecovery) string {
 		// This group may have taken writes during a partition. The plan has checked that the backup
 		// has those.
 		return notBackedUp + ", and the survivors' own keyspace: the lost nodes had replaced it, so it stays only " +
-			"in the backup, where `flotilla backup list --life " + g.Backup.Life + "` shows it, with any --from of this command"
+			"in the backup, where `flotilla backup list --life " + g.Backup.Timeline + "` shows it, with any --from of this command"
 	case g.From == ops.FromBackup:
 		return notBackedUp
 	case g.Backup.Ahead && hasLostName:

@@ -74,7 +74,7 @@ func TestThePlanWarnsBeforeALostSuccessorReplacesASurvivor(t *testing.T) {
 
 func TestPlanSaysHowToGetTheLaterWritesOfAKeptKeyspace(t *testing.T) {
 	g := ops.GroupRecovery{Group: 2, Keyspace: "a-replaced-2", From: ops.FromSurvivor, Source: 1}
-	g.Backup = ops.BackupCopy{Ahead: true, Name: "a", Group: 2, Life: "f0", Time: 1500}
+	g.Backup = ops.BackupCopy{Ahead: true, Name: "a", Group: 2, Timeline: "f0", Time: 1500}
 	const want = "`flotilla keyspace restore a --life f0 --group 2 --as a-backup-2`"
 	if got := missingInGroup(&g); !strings.Contains(got, want) {
 		t.Errorf("want %s in: %s", want, got)

@@ -39,7 +39,7 @@ func (c Connection) ConfirmGuarded(
 		}
 		ctx, cancel := c.OperationContext()
 		defer cancel()
-		return do(ctx, c.Canvassed())
+		return do(ctx, c.WithoutPreflight())
 	})
 }
 

@@ -28,7 +28,7 @@ func (c Connection) BackupOf(name string) (found ops.BackupCopy, warning []strin
 
 	if found.Ahead {
 		warning = []string{
-			found.Describe() + "; 'flotilla keyspace restore " + name + " --life " + found.Life + "' restores those writes",
+			found.Describe() + "; 'flotilla keyspace restore " + name + " --life " + found.Timeline + "' restores those writes",
 		}
 	}
 	return found, warning

@@ -113,7 +113,7 @@ func switchAll(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, q ops.
 	yes := s.On("yes")
 	choice := failover.Choice{SourceLost: q.SourceLost}
 	return withSite(ctx, sh, s, choice, func(c connect.Connection, site *failover.Site) error {
-		o.Canvass = &failover.Canvass{Standby: c, Certificate: c.Certificate}
+		o.Preflight = &failover.Preflight{Standby: c, Certificate: c.Certificate}
 		if !yes && !o.DryRun {
 			if !sh.Interactive {
 				// Confirmation is needed, but there is no terminal, so sh.Confirm returns a

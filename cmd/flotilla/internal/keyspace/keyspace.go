@@ -19,8 +19,8 @@ import (
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/admin/preflight"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/preflight"
 	"flotilla/raft/wire"
 
 	"github.com/urfave/cli/v2"
@@ -364,7 +364,7 @@ func keyspaceDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			}
 			return eachKeyspace(c, sh, names, state, func(ctx context.Context, c connect.Connection, r *result) error {
 				r.Deleted, r.Revoked = true, revoke
-				warning, err := c.Canvassed().DeleteKeyspaceWith(ctx, r.Name, client.Deletion{Force: force, Revoke: revoke})
+				warning, err := c.WithoutPreflight().DeleteKeyspaceWith(ctx, r.Name, client.Deletion{Force: force, Revoke: revoke})
 				r.Warning = warning
 				if err == nil {
 					r.StillIn = places.Deleted(r.Name)

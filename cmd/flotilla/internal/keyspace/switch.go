@@ -138,8 +138,8 @@ func callSwitch(
 	q ops.SwitchRequest,
 	work string,
 ) (ops.Switchover, error) {
-	canvass := failover.Canvass{Standby: c, Certificate: c.Certificate}
-	return canvass.Guard(c.BaseCtx, q, func() (ops.Switchover, error) {
+	check := failover.Preflight{Standby: c, Certificate: c.Certificate}
+	return check.Guard(c.BaseCtx, q, func() (ops.Switchover, error) {
 		return callWithLinkProgress(sh, c, command, q.Keyspace, q, work)
 	})
 }

@@ -18,7 +18,8 @@ var (
 	GroupStuck             = outage("group_stuck")
 	MajorityRemoved        = outage("majority_removed")
 	MajorityOutOfService   = outage("majority_out_of_service")
-	// UpgradeBlocked means that nodes serve no client, because the cluster is below level.Floor.
+	// UpgradeBlocked means that nodes serve no client, because the cluster is below
+	// level.MinServing.
 	UpgradeBlocked = outage("upgrade_blocked")
 )
 

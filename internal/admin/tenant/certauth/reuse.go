@@ -12,7 +12,7 @@ func HasTrace(v *catalog.View, name string) bool {
 	// A name can also be lifted only because a host of the cluster begins with it.
 	r := v.Reservation(name)
 	isInTable := r.State == catalog.NameKept || r.Lineage != 0 || r.OwnAfter != 0
-	_, isSetAside := v.LastHolder(name)
+	_, isSetAside := v.LastOwner(name)
 	return isInTable || isSetAside || WasDeleted(v, name) || IsKeyspaceName(v, name) || IsFormerAtSource(v, name)
 }
 

@@ -25,7 +25,7 @@ func viewWith(list ...catalog.Revocation) *catalog.View {
 
 // finalizedWith returns the view of a cluster at the floor that has revoked list.
 func finalizedWith(t *testing.T, list ...catalog.Revocation) *catalog.View {
-	v := catalog.View{Groups: []catalog.Group{{}}, Upgraded: true, Finalized: level.Floor}
+	v := catalog.View{Groups: []catalog.Group{{}}, Upgraded: true, Finalized: level.MinServing}
 	var commands []catalog.Command
 	for _, r := range list {
 		commands = append(commands, catalog.Command{Index: 1, Data: catalog.Revoke{Revocation: r}.Append(nil)})

@@ -5,7 +5,7 @@
 // "100 revisions", or as "off" to keep everything. Parse turns such a value into a Policy. The
 // setting can be made for one keyspace, for the whole cluster, or by a node's flag, and the first
 // of these that is set applies (Of). The catalog stores the settings of keyspaces and of the
-// cluster in a catalog.Wishes (Store, Stored).
+// cluster in a catalog.Settings (Store, Stored).
 package retention
 
 import (
@@ -55,17 +55,17 @@ const (
 // flags give.
 func Of(v *catalog.View, id wire.GroupID, flags Policy) (Policy, Source) {
 	g, _ := v.FindGroup(id)
-	if p, set := Stored(g.Wishes); set {
+	if p, set := Stored(g.Settings); set {
 		return p, FromKeyspace
 	}
-	if p, set := Stored(v.Wishes()); set {
+	if p, set := Stored(v.ClusterSettings()); set {
 		return p, FromCluster
 	}
 	return flags, FromFlags
 }
 
 // Stored returns the policy that is stored in the settings w, and whether one is set there.
-func Stored(w catalog.Wishes) (p Policy, set bool) {
+func Stored(w catalog.GroupSettings) (p Policy, set bool) {
 	// Zero in both fields means that the setting is not set. So "off" needs another form, and is
 	// stored as Never.
 	if w.HistorySeconds == catalog.Never {
@@ -76,7 +76,7 @@ func Stored(w catalog.Wishes) (p Policy, set bool) {
 }
 
 // Store stores p in the settings w. p must be a result of Parse.
-func (p Policy) Store(w *catalog.Wishes) {
+func (p Policy) Store(w *catalog.GroupSettings) {
 	w.HistorySeconds = uint64(p.Age / time.Second)
 	w.HistoryRevisions = uint64(p.Revisions)
 	if p.IsOff() {

@@ -38,7 +38,7 @@ func TestValuesAreStoredAndShownAsTheyAreRead(t *testing.T) {
 	} {
 		got := ""
 		if p, err := Parse(value); err == nil {
-			w := catalog.Wishes{HistorySeconds: 5, HistoryRevisions: 5}
+			w := catalog.GroupSettings{HistorySeconds: 5, HistoryRevisions: 5}
 			p.Store(&w)
 			if stored, set := Stored(w); set {
 				got = stored.String()

@@ -32,15 +32,15 @@ const (
 var (
 	writeRateLimit = Limit{
 		least: 16 << 10, most: maxWriteRate, isSize: true, suffix: "/s", canBeOff: true,
-		field: func(w *catalog.Wishes) *uint64 { return &w.WriteRate },
+		field: func(w *catalog.GroupSettings) *uint64 { return &w.WriteRate },
 	}
 	txnOpsLimit = Limit{
 		least: 1, most: MaxTxnOps,
-		field: func(w *catalog.Wishes) *uint64 { return &w.MaxTxnOps },
+		field: func(w *catalog.GroupSettings) *uint64 { return &w.MaxTxnOps },
 	}
 	requestBytesLimit = Limit{
 		least: 1 << 10, most: MaxRequestBytes, isSize: true,
-		field: func(w *catalog.Wishes) *uint64 { return &w.MaxRequestBytes },
+		field: func(w *catalog.GroupSettings) *uint64 { return &w.MaxRequestBytes },
 	}
 )
 
@@ -54,7 +54,7 @@ type Limit struct {
 	isSize   bool
 	suffix   string
 	canBeOff bool
-	field    func(*catalog.Wishes) *uint64
+	field    func(*catalog.GroupSettings) *uint64
 }
 
 // Amount returns how much a value allows, which is Unlimited for "off". It reports false for
@@ -106,7 +106,7 @@ func (l *Limit) conversion(name string) conversion {
 }
 
 func (l *Limit) show(_ *catalog.View, g *catalog.Group) string {
-	switch stored := *l.field(&g.Wishes); stored {
+	switch stored := *l.field(&g.Settings); stored {
 	case 0:
 		return unsetLimit(g)
 	case catalog.Never:
@@ -117,7 +117,7 @@ func (l *Limit) show(_ *catalog.View, g *catalog.Group) string {
 }
 
 func (l *Limit) set(name string, g *catalog.Group, value string) error {
-	stored := l.field(&g.Wishes)
+	stored := l.field(&g.Settings)
 	switch amount, ok := l.Amount(value); {
 	case value == unsetLimit(g):
 		*stored = 0

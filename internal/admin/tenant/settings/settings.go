@@ -2,8 +2,9 @@
 // (internal/host/steward/DESIGN.md#zones-and-dead-nodes).
 //
 // Operators read and write a setting as a name and a text. The catalog stores it in a field of a
-// group's Wishes, where those of group 0 stand for the whole cluster. A row of the table converts
-// between the two, and has all that the commands, the reference and the controller say about it.
+// group's GroupSettings, where those of group 0 stand for the whole cluster. A row of the table
+// converts between the two, and has all that the commands, the reference and the controller say
+// about it.
 //
 //	table.go     one row for each setting
 //	settings.go  finding rows, and the texts that cover all settings of a group
@@ -50,15 +51,15 @@ type conversion struct {
 func (s *Setting) Show(v *catalog.View, g *catalog.Group) string { return s.value.show(v, g) }
 
 // ShowIn returns the value that s has in a keyspace with the settings w.
-func (s *Setting) ShowIn(w catalog.Wishes) string {
+func (s *Setting) ShowIn(w catalog.GroupSettings) string {
 	// Any id but that of group 0 makes a keyspace.
-	return s.Show(new(catalog.View), &catalog.Group{ID: wire.MetadataGroup + 1, Wishes: w})
+	return s.Show(new(catalog.View), &catalog.Group{ID: wire.MetadataGroup + 1, Settings: w})
 }
 
 // Default returns the value that s has in a new keyspace.
-func (s *Setting) Default() string { return s.ShowIn(catalog.Wishes{}) }
+func (s *Setting) Default() string { return s.ShowIn(catalog.GroupSettings{}) }
 
-// Set parses value into g.Wishes. It fails with CodeBadRequest if the value is invalid, and with
+// Set parses value into g.Settings. It fails with CodeBadRequest if the value is invalid, and with
 // CodeConflict if the nodes in v cannot meet it.
 func (s *Setting) Set(v *catalog.View, g *catalog.Group, value string) error {
 	return s.value.set(v, g, strings.TrimSpace(value))

@@ -16,7 +16,7 @@ var table = []*Setting{
 		Scope:    Keyspace,
 		meaning:  "`on` puts the keyspace's writes into the [audit log](access.md#the-audit-log)",
 		examples: []string{"on"},
-		value:    boolValue("audit-writes", wordOff, wordOn, func(w *catalog.Wishes) *bool { return &w.AuditWrites }),
+		value:    boolValue("audit-writes", wordOff, wordOn, func(w *catalog.GroupSettings) *bool { return &w.AuditWrites }),
 	},
 	{
 		Name:  "balance",
@@ -25,7 +25,7 @@ var table = []*Setting{
 		meaning: "`load` to [even out work and size](placement.md#load-and-size) too, " +
 			"or `count` for the number of replicas alone",
 		examples: []string{"count"},
-		value:    boolValue("balance", "load", "count", func(w *catalog.Wishes) *bool { return &w.CountOnly }),
+		value:    boolValue("balance", "load", "count", func(w *catalog.GroupSettings) *bool { return &w.CountOnly }),
 	},
 	{
 		Name:  "compaction",
@@ -42,7 +42,7 @@ var table = []*Setting{
 		Hint:     hintOfPlacement,
 		meaning:  "`on` lets a third node [bridge a broken path](failures.md#a-broken-path), and `off` forbids that",
 		examples: []string{"off"},
-		value:    boolValue("detours", wordOn, wordOff, func(w *catalog.Wishes) *bool { return &w.NoDetours }),
+		value:    boolValue("detours", wordOn, wordOff, func(w *catalog.GroupSettings) *bool { return &w.NoDetours }),
 	},
 	{
 		Name:  "leader-zones",

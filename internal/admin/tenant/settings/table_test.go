@@ -17,8 +17,8 @@ import (
 // package, and cannot read its table. The tests in this file name each of them that lacks a
 // setting.
 
-// wishesOf returns what each example of s stores in the group g of fiveNodes.
-func wishesOf(t *testing.T, s *Setting, id wire.GroupID) (all []catalog.Wishes) {
+// settingsOf returns what each example of s stores in the group g of fiveNodes.
+func settingsOf(t *testing.T, s *Setting, id wire.GroupID) (all []catalog.GroupSettings) {
 	t.Helper()
 	v := fiveNodes()
 	for _, example := range s.examples {
@@ -26,7 +26,7 @@ func wishesOf(t *testing.T, s *Setting, id wire.GroupID) (all []catalog.Wishes) 
 		if err := s.Set(v, &g, example); err != nil {
 			t.Fatalf("table.go: the example of %s: %v", s.Name, err)
 		}
-		all = append(all, g.Wishes)
+		all = append(all, g.Settings)
 	}
 	return all
 }
@@ -39,10 +39,10 @@ func ownGroup(s *Setting) wire.GroupID {
 	return wire.MetadataGroup
 }
 
-// fieldsOf returns the fields of Wishes that hold s.
+// fieldsOf returns the fields of GroupSettings that hold s.
 func fieldsOf(t *testing.T, s *Setting) (fields []reflect.StructField) {
 	t.Helper()
-	for _, w := range wishesOf(t, s, ownGroup(s)) {
+	for _, w := range settingsOf(t, s, ownGroup(s)) {
 		for field, value := range reflect.ValueOf(w).Fields() {
 			if !value.IsZero() {
 				fields = append(fields, field)
@@ -52,7 +52,7 @@ func fieldsOf(t *testing.T, s *Setting) (fields []reflect.StructField) {
 	return fields
 }
 
-func TestEveryFieldOfWishesHasARow(t *testing.T) {
+func TestEveryFieldOfSettingsHasARow(t *testing.T) {
 	var covered []string
 	for _, s := range table {
 		if s.meaning == "" || len(fieldsOf(t, s)) == 0 {
@@ -62,9 +62,9 @@ func TestEveryFieldOfWishesHasARow(t *testing.T) {
 			covered = append(covered, field.Name)
 		}
 	}
-	for field := range reflect.TypeFor[catalog.Wishes]().Fields() {
+	for field := range reflect.TypeFor[catalog.GroupSettings]().Fields() {
 		if !slices.Contains(covered, field.Name) {
-			t.Errorf("table.go: no example of any row sets Wishes.%s", field.Name)
+			t.Errorf("table.go: no example of any row sets GroupSettings.%s", field.Name)
 		}
 	}
 	if !slices.IsSorted(Anywhere.names()) {
@@ -74,13 +74,13 @@ func TestEveryFieldOfWishesHasARow(t *testing.T) {
 
 func TestCatalogKnowsEverySetting(t *testing.T) {
 	for _, s := range table {
-		for _, w := range wishesOf(t, s, ownGroup(s)) {
+		for _, w := range settingsOf(t, s, ownGroup(s)) {
 			if w.IsZero() {
-				t.Errorf("catalog/settings.go: Wishes.Equal overlooks %s", s.Name)
+				t.Errorf("catalog/settings.go: GroupSettings.Equal overlooks %s", s.Name)
 				continue
 			}
 			for _, g := range fiveNodes().Groups {
-				isStored := outcomeOf(t, catalog.SetWishes{ID: g.ID, Wishes: w}) == catalog.Done
+				isStored := outcomeOf(t, catalog.SetGroupSettings{ID: g.ID, Settings: w}) == catalog.Done
 				if isStored != (s.Scope&ScopeOf(&g) != 0) {
 					t.Errorf("catalog/settings.go: hasKeyspaceOnly or hasClusterOnly has another scope for %s", s.Name)
 				}
@@ -110,8 +110,8 @@ func TestEverySettingNamesItsLevel(t *testing.T) {
 			t.Errorf("%s: list %s under settings", file, s.Name)
 		}
 		for _, field := range fieldsOf(t, s) {
-			if needed, listed := level.OfField(reflect.TypeFor[catalog.Wishes](), field); !listed || needed > s.Level() {
-				t.Errorf("%s: list Wishes.%s under fields, at the level of %s", file, field.Name, s.Name)
+			if needed, listed := level.OfField(reflect.TypeFor[catalog.GroupSettings](), field); !listed || needed > s.Level() {
+				t.Errorf("%s: list GroupSettings.%s under fields, at the level of %s", file, field.Name, s.Name)
 			}
 		}
 	}
@@ -127,7 +127,7 @@ func TestEverySettingIsAProperty(t *testing.T) {
 				continue
 			}
 			for _, field := range fieldsOf(t, s) {
-				if !slices.Contains(p.Fields, "Group.Wishes."+field.Name) {
+				if !slices.Contains(p.Fields, "Group.Settings."+field.Name) {
 					t.Errorf("%s: %s lacks the field %s", file, s.Name, field.Name)
 				}
 			}
@@ -157,13 +157,13 @@ func TestPageOfFormatsHasEverySetting(t *testing.T) {
 func TestEverySettingSurvivesAsText(t *testing.T) {
 	for _, g := range fiveNodes().Groups {
 		for _, s := range ScopeOf(&g).All() {
-			for _, w := range wishesOf(t, s, g.ID) {
+			for _, w := range settingsOf(t, s, g.ID) {
 				before, now := fiveNodes(), fiveNodes()
-				now.Groups[g.ID].Wishes = w
+				now.Groups[g.ID].Settings = w
 				text := s.Show(now, &now.Groups[g.ID])
 				again := g
-				if err := s.Set(before, &again, text); err != nil || !again.Wishes.Equal(w) {
-					t.Errorf("%s %s is read back as %+v: %v", s.Name, text, again.Wishes, err)
+				if err := s.Set(before, &again, text); err != nil || !again.Settings.Equal(w) {
+					t.Errorf("%s %s is read back as %+v: %v", s.Name, text, again.Settings, err)
 				}
 				if got := Changes(before, now, g.ID); got != s.Name+" "+text {
 					t.Errorf("the change to %s %s reads %q", s.Name, text, got)

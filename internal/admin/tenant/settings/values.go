@@ -69,7 +69,7 @@ func splitList(list string) []string {
 }
 
 func showReplication(v *catalog.View, g *catalog.Group) string {
-	if g.ID != wire.MetadataGroup && g.Wishes.Replication == 0 {
+	if g.ID != wire.MetadataGroup && g.Settings.Replication == 0 {
 		return wordDefault
 	}
 	return strconv.FormatUint(v.ReplicationOf(g), 10)
@@ -77,7 +77,7 @@ func showReplication(v *catalog.View, g *catalog.Group) string {
 
 func setReplication(v *catalog.View, g *catalog.Group, value string) error {
 	if value == wordDefault && g.ID != wire.MetadataGroup {
-		g.Wishes.Replication = 0
+		g.Settings.Replication = 0
 		return nil
 	}
 	n, err := strconv.ParseUint(value, 10, 64)
@@ -85,16 +85,16 @@ func setReplication(v *catalog.View, g *catalog.Group, value string) error {
 		return badRequest("replication %.40q: a number from 1 to %d", value, maxReplication)
 	}
 	// Only an increase needs enough nodes. Lowering the number is always allowed.
-	if nodes := uint64(len(eligibleNodes(v))); n > v.ReplicationOf(g) && n+g.Wishes.ReadReplicas > nodes {
+	if nodes := uint64(len(eligibleNodes(v))); n > v.ReplicationOf(g) && n+g.Settings.ReadReplicas > nodes {
 		return conflictError("that needs %d nodes that take replicas, and there are %d: let more join first",
-			n+g.Wishes.ReadReplicas, nodes)
+			n+g.Settings.ReadReplicas, nodes)
 	}
-	g.Wishes.Replication = n
+	g.Settings.Replication = n
 	return nil
 }
 
 func showReadReplicas(_ *catalog.View, g *catalog.Group) string {
-	return strconv.FormatUint(g.Wishes.ReadReplicas, 10)
+	return strconv.FormatUint(g.Settings.ReadReplicas, 10)
 }
 
 func setReadReplicas(v *catalog.View, g *catalog.Group, value string) error {
@@ -103,24 +103,24 @@ func setReadReplicas(v *catalog.View, g *catalog.Group, value string) error {
 		return badRequest("read-replicas %.40q: a number from 0 to %d", value, maxReadReplicas)
 	}
 	need, nodes := n+v.ReplicationOf(g), uint64(len(eligibleNodes(v)))
-	if n > g.Wishes.ReadReplicas && need > nodes {
+	if n > g.Settings.ReadReplicas && need > nodes {
 		return conflictError("with its voters, that needs %d nodes that take replicas, and there are %d: let more join first",
 			need, nodes)
 	}
-	g.Wishes.ReadReplicas = n
+	g.Settings.ReadReplicas = n
 	return nil
 }
 
 func showLeaderZones(_ *catalog.View, g *catalog.Group) string {
-	if len(g.Wishes.LeaderZones) == 0 {
+	if len(g.Settings.LeaderZones) == 0 {
 		return emptyWord(g)
 	}
-	return strings.Join(g.Wishes.LeaderZones, ",")
+	return strings.Join(g.Settings.LeaderZones, ",")
 }
 
 func setLeaderZones(v *catalog.View, g *catalog.Group, value string) error {
 	if value == emptyWord(g) {
-		g.Wishes.LeaderZones = nil
+		g.Settings.LeaderZones = nil
 		return nil
 	}
 	zones := splitList(value)
@@ -132,7 +132,7 @@ func setLeaderZones(v *catalog.View, g *catalog.Group, value string) error {
 			return conflictError("no node that takes replicas is in zone %.80q: see flotilla member list", zone)
 		}
 	}
-	g.Wishes.LeaderZones = zones
+	g.Settings.LeaderZones = zones
 	return nil
 }
 
@@ -140,7 +140,7 @@ func showReplaceAfter(v *catalog.View, g *catalog.Group) string {
 	after := v.ReplaceAfter()
 	// Prefer the value in g, which may have just been set and not be in v yet. 0 means that g
 	// has none.
-	if seconds := g.Wishes.ReplaceAfter; seconds != 0 {
+	if seconds := g.Settings.ReplaceAfter; seconds != 0 {
 		// catalog.Never, for off, becomes 0
 		after = time.Duration(seconds%catalog.Never) * time.Second
 	}
@@ -175,36 +175,36 @@ func parsePeriod(name, value string) (seconds uint64, _ error) {
 func setReplaceAfter(_ *catalog.View, g *catalog.Group, value string) error {
 	seconds, err := parsePeriod("replace-after", value)
 	if err == nil {
-		g.Wishes.ReplaceAfter = cmp.Or(seconds, catalog.Never)
+		g.Settings.ReplaceAfter = cmp.Or(seconds, catalog.Never)
 	}
 	return err
 }
 
 func showRemoveAfter(_ *catalog.View, g *catalog.Group) string {
-	return showPeriod(time.Duration(g.Wishes.RemoveAfter) * time.Second)
+	return showPeriod(time.Duration(g.Settings.RemoveAfter) * time.Second)
 }
 
 func setRemoveAfter(_ *catalog.View, g *catalog.Group, value string) error {
 	seconds, err := parsePeriod("remove-after", value)
 	if err == nil {
-		g.Wishes.RemoveAfter = seconds
+		g.Settings.RemoveAfter = seconds
 	}
 	return err
 }
 
 func showMaintenance(_ *catalog.View, g *catalog.Group) string {
-	if len(g.Wishes.Maintenance) == 0 {
+	if len(g.Settings.Maintenance) == 0 {
 		return wordNone
 	}
 	var ids []string
-	for _, n := range g.Wishes.Maintenance {
+	for _, n := range g.Settings.Maintenance {
 		ids = append(ids, n.String())
 	}
 	return strings.Join(ids, ",")
 }
 
 func setMaintenance(v *catalog.View, g *catalog.Group, value string) error {
-	g.Wishes.Maintenance = nil
+	g.Settings.Maintenance = nil
 	if value == wordNone {
 		return nil
 	}
@@ -226,12 +226,12 @@ func setMaintenance(v *catalog.View, g *catalog.Group, value string) error {
 		return errInvalid
 	}
 	slices.Sort(ids)
-	g.Wishes.Maintenance = slices.Compact(ids)
+	g.Settings.Maintenance = slices.Compact(ids)
 	return nil
 }
 
 func showCompaction(_ *catalog.View, g *catalog.Group) string {
-	switch p, set := retention.Stored(g.Wishes); {
+	switch p, set := retention.Stored(g.Settings); {
 	case set:
 		return p.String()
 	case g.ID == wire.MetadataGroup:
@@ -242,24 +242,24 @@ func showCompaction(_ *catalog.View, g *catalog.Group) string {
 
 func setCompaction(_ *catalog.View, g *catalog.Group, value string) error {
 	if retention.Inherits(value) {
-		g.Wishes.HistorySeconds = 0
-		g.Wishes.HistoryRevisions = 0
+		g.Settings.HistorySeconds = 0
+		g.Settings.HistoryRevisions = 0
 		return nil
 	}
 	p, err := retention.Parse(value)
 	if err != nil {
 		return badRequest("%v", err)
 	}
-	p.Store(&g.Wishes)
+	p.Store(&g.Settings)
 	return nil
 }
 
-// boolValue returns the conversions of a boolean field of Wishes. falseWord and trueWord are the
-// words that users write for its two values. False is the default.
-func boolValue(name, falseWord, trueWord string, field func(*catalog.Wishes) *bool) conversion {
+// boolValue returns the conversions of a boolean field of GroupSettings. falseWord and trueWord are
+// the words that users write for its two values. False is the default.
+func boolValue(name, falseWord, trueWord string, field func(*catalog.GroupSettings) *bool) conversion {
 	return conversion{
 		show: func(_ *catalog.View, g *catalog.Group) string {
-			if *field(&g.Wishes) {
+			if *field(&g.Settings) {
 				return trueWord
 			}
 			return falseWord
@@ -268,7 +268,7 @@ func boolValue(name, falseWord, trueWord string, field func(*catalog.Wishes) *bo
 			if value != falseWord && value != trueWord {
 				return badRequest("%s %.40q: %s or %s", name, value, falseWord, trueWord)
 			}
-			*field(&g.Wishes) = value == trueWord
+			*field(&g.Settings) = value == trueWord
 			return nil
 		},
 	}

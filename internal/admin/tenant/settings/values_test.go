@@ -117,7 +117,7 @@ func TestAnUnknownUnitIsNamedAsTheCause(t *testing.T) {
 
 func TestLongestSettingsFitAReply(t *testing.T) {
 	v := fiveNodes()
-	v.Groups[0].Wishes = catalog.Wishes{
+	v.Groups[0].Settings = catalog.GroupSettings{
 		Replication: maxReplication, CountOnly: true, ReplaceAfter: uint64(maxReplaceAfter/time.Second) - 1,
 		LeaderZones: slices.Repeat([]string{strings.Repeat("z", 63)}, catalog.MaxLeaderZones),
 		Maintenance: slices.Repeat([]wire.NodeID{wire.MaxNodeID}, maxMaintenance),
@@ -128,13 +128,13 @@ func TestLongestSettingsFitAReply(t *testing.T) {
 	if text := Text(Cluster, Values(v, &v.Groups[0])); len(text) > protocol.MaxTextBytes {
 		t.Errorf("the reply has %d bytes:\n%s", len(text), text)
 	}
-	v.Groups[0].Wishes.HistoryRevisions = 1_000_000
+	v.Groups[0].Settings.HistoryRevisions = 1_000_000
 	if CheckLength(v, &v.Groups[0]) == nil {
 		t.Error("settings that exceed a reply are accepted")
 	}
 
-	v.Groups[1].Wishes = catalog.Wishes{
-		LeaderZones: v.Groups[0].Wishes.LeaderZones, HistoryRevisions: wire.MaxNumber,
+	v.Groups[1].Settings = catalog.GroupSettings{
+		LeaderZones: v.Groups[0].Settings.LeaderZones, HistoryRevisions: wire.MaxNumber,
 		WriteRate: maxWriteRate - 1, MaxTxnOps: MaxTxnOps, MaxRequestBytes: MaxRequestBytes - 1,
 	}
 	if err := CheckLength(v, &v.Groups[1]); err != nil {

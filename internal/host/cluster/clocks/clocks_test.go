@@ -41,7 +41,7 @@ type node struct {
 }
 
 func newNode(t *testing.T, net network, off time.Duration) *node {
-	n := &node{id: wire.NodeID(len(net) + 1), net: net, dir: t.TempDir(), level: level.Floor, off: off}
+	n := &node{id: wire.NodeID(len(net) + 1), net: net, dir: t.TempDir(), level: level.MinServing, off: off}
 	n.start()
 	return n
 }

@@ -43,7 +43,7 @@ const (
 
 var (
 	// fileFormat is the version number of the file's format.
-	fileFormat = level.Floor.Format(File)
+	fileFormat = level.MinServing.Format(File)
 
 	codec = record.Codec{Limits: record.Limits{"addr": 1024}}
 	// service is the call between nodes that returns a node's cache entries for the peers that it

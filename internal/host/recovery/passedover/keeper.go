@@ -82,8 +82,8 @@ type Log interface {
 //   - A replica counts as kept only once its folder is whole and durable.
 //   - A file that the recovered group may write to is copied, since a link shares the writes.
 type Keeper struct {
-	// life ends with the node. A folder is finished even if the caller has stopped waiting, since a
-	// large one would otherwise never be.
+	// timeline ends with the node. A folder is finished even if the caller has stopped waiting,
+	// since a large one would otherwise never be.
 	life context.Context
 	dir  string
 	log  Log

@@ -55,7 +55,7 @@ type storedRecord struct {
 var codec = record.Codec{Limits: record.Limits{"text": 64}}
 
 // recordFormat returns the number of the file's format. It is written at every upgrade level.
-func recordFormat() uint64 { return level.Floor.Format("aside") }
+func recordFormat() uint64 { return level.MinServing.Format("aside") }
 
 func checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
 

@@ -10,7 +10,7 @@
 //	keeper.go    Keeper: the list of one data directory, and the discard
 //	scan.go      finding the kept files
 //	inspect.go   which groups have data in a folder
-//	standing.go  what has become of those groups in the cluster, as a pure function
+//	status.go  what has become of those groups in the cluster, as a pure function
 //	filter.go    selecting the data of some keyspaces
 //	wording.go   the sentences about standings
 //	send.go      the sending end of a save

@@ -87,7 +87,7 @@ func (f *filter) askedName(g ops.AsideGroup) string {
 		return g.Keyspace
 	case f.names[TenantName(g)]:
 		return TenantName(g)
-	case g.Standing == ops.StandingUnknown:
+	case g.Status == ops.AsideUnknown:
 		return "" // its id is not of this cluster
 	}
 	return f.nameOf[g.ID]

@@ -8,22 +8,22 @@ import (
 	"flotilla/raft/wire"
 )
 
-// standingTexts says what each standing means for the operator. None claims that the cluster has
+// statusTexts says what each standing means for the operator. None claims that the cluster has
 // all of the data. None names a cause of the standing "replaced": there are several, from a
 // recovery to "keyspace set-aside", and the standing does not tell them apart.
-var standingTexts = map[ops.Standing]string{
-	ops.StandingUnknown:   "the cluster has never known %s, so this may be the only copy",
-	ops.StandingNoReplica: "the cluster has no replica of %s, so this may be the only copy",
-	ops.StandingReplaced:  "the cluster may lack writes of %s",
-	ops.StandingUnchecked: "the cluster may lack writes of %s, which cannot be checked without the old catalog",
-	ops.StandingDeleted:   "the cluster has deleted %s, so this may be the only copy",
-	ops.StandingContinued: "the cluster knows of no lost write of %s, but cannot rule one out",
+var statusTexts = map[ops.AsideStatus]string{
+	ops.AsideUnknown:   "the cluster has never known %s, so this may be the only copy",
+	ops.AsideNoReplica: "the cluster has no replica of %s, so this may be the only copy",
+	ops.AsideReplaced:  "the cluster may lack writes of %s",
+	ops.AsideUnchecked: "the cluster may lack writes of %s, which cannot be checked without the old catalog",
+	ops.AsideDeleted:   "the cluster has deleted %s, so this may be the only copy",
+	ops.AsideContinued: "the cluster knows of no lost write of %s, but cannot rule one out",
 }
 
 // Explain returns a clause for each standing among groups, which are sorted by that.
 func Explain(groups []ops.AsideGroup) (clauses []phrase.Phrase) {
-	for _, alike := range ByStanding(groups) {
-		text, known := standingTexts[alike[0].Standing]
+	for _, alike := range ByStatus(groups) {
+		text, known := statusTexts[alike[0].Status]
 		if !known { // it is from a newer node
 			text = "the cluster may lack writes of %s"
 		}
@@ -32,10 +32,10 @@ func Explain(groups []ops.AsideGroup) (clauses []phrase.Phrase) {
 	return clauses
 }
 
-// ByStanding splits groups, which are sorted by standing, into runs with the same one.
-func ByStanding(groups []ops.AsideGroup) (runs [][]ops.AsideGroup) {
+// ByStatus splits groups, which are sorted by standing, into runs with the same one.
+func ByStatus(groups []ops.AsideGroup) (runs [][]ops.AsideGroup) {
 	for len(groups) > 0 {
-		n := slices.IndexFunc(groups, func(g ops.AsideGroup) bool { return g.Standing != groups[0].Standing })
+		n := slices.IndexFunc(groups, func(g ops.AsideGroup) bool { return g.Status != groups[0].Status })
 		if n < 0 {
 			n = len(groups)
 		}

@@ -20,7 +20,7 @@ import (
 const kindsFile = "kinds"
 
 // kindsFormat returns the number of the file's format. It is written at every upgrade level.
-func kindsFormat() uint64 { return level.Floor.Format(kindsFile) }
+func kindsFormat() uint64 { return level.MinServing.Format(kindsFile) }
 
 // kindsRecord is the content of kindsFile after the format number.
 type kindsRecord struct {

@@ -21,12 +21,12 @@
 //
 // The records about the data:
 //
-//	lives.go         the ids of lives, and the objects by which a life is found
+//	timelines.go         the ids of timelines, and the objects by which a timeline is found
 //	markers.go       the markers of forks and recoveries
 //	watermarks.go    up to when each keyspace is complete
 //	inventory.go     the parts of the inventory, and their seals
-//	floor.go         up to where the packs are sorted
-//	lacking.go       the writes of earlier lives that the cluster lacks
+//	sortedupto.go         up to where the packs are sorted
+//	missingwrites.go       the writes of earlier timelines that the cluster lacks
 //	movednote.go     where the backup has gone on
 //	heartbeat.go     the sign that a cluster runs
 //	codec.go         the limits and the checksum of a record

@@ -20,16 +20,16 @@ type Heartbeat struct {
 	Node wire.NodeID
 	// Stopped says that the node has shut down cleanly after this beat, or the backup has left.
 	Stopped bool
-	// Life is the one to which the cluster uploads, in hexadecimal.
-	Life string `max:"name"`
+	// Timeline is the one to which the cluster uploads, in hexadecimal.
+	Timeline string `max:"name"`
 	// Versions counts the uploads to this key, up to this one. It is 0 in generation 0.
 	Versions uint64 `record:",optional"`
 	// IsMirrored says that the beats also go to generation 0. It is false there.
 	IsMirrored bool `record:",optional"`
 }
 
-// HeartbeatKey returns the key of one generation of a cluster's heartbeat. All its lives share
-// that, so a clone sees the heartbeat of its original even if it would begin another life.
+// HeartbeatKey returns the key of one generation of a cluster's heartbeat. All its timelines share
+// that, so a clone sees the heartbeat of its original even if it would begin another timeline.
 func HeartbeatKey(cluster wire.ClusterID, generation uint64) string {
 	if generation == 0 {
 		return "heartbeats/" + hex.EncodeToString(cluster[:])

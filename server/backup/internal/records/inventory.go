@@ -21,11 +21,11 @@ const MaxInventoryBytes = 256 << 20
 var InventoryExtent = Extent{Kind: KindInventory}
 
 // InventoryFolder returns the folder of the inventory's parts.
-func InventoryFolder(life wire.ClusterID) string { return life.String() + "/inventory/" }
+func InventoryFolder(timeline wire.ClusterID) string { return timeline.String() + "/inventory/" }
 
 // NewPartKey returns a key of the same form as that of a pack, so that PackTime recognizes it.
-func NewPartKey(life wire.ClusterID) string {
-	return fmt.Sprintf("%s%013d-0-%s", InventoryFolder(life), time.Now().UnixMilli(), strings.ToLower(rand.Text()[:8]))
+func NewPartKey(timeline wire.ClusterID) string {
+	return fmt.Sprintf("%s%013d-0-%s", InventoryFolder(timeline), time.Now().UnixMilli(), strings.ToLower(rand.Text()[:8]))
 }
 
 // InventoryPart is one object of the inventory. It has a seal or histories, and both only to
@@ -93,7 +93,7 @@ const LastPartDigits = 13
 
 // LastPartKey returns the key of the note that says when the last part was stored, in Unix
 // milliseconds.
-func LastPartKey(life wire.ClusterID) string { return life.String() + "/digests/inventory" }
+func LastPartKey(timeline wire.ClusterID) string { return timeline.String() + "/digests/inventory" }
 
 // EncodeLastPart returns the note that the last part was stored at the time at.
 func EncodeLastPart(at int64) []byte { return fmt.Appendf(nil, "%0*d", LastPartDigits, at) }

@@ -22,42 +22,42 @@ var KindNames = []string{
 }
 
 // PacksFolder returns the folder of the packs.
-func PacksFolder(life wire.ClusterID) string { return life.String() + "/packs/" }
+func PacksFolder(timeline wire.ClusterID) string { return timeline.String() + "/packs/" }
 
 // KeyspacesFolder returns the folder of a keyspace name, which has a subfolder for each group that
 // has had the name. For the empty name it returns the folder of all keyspaces.
-func KeyspacesFolder(life wire.ClusterID, name string) string {
-	return path.Join(life.String(), "keyspaces", name) + "/"
+func KeyspacesFolder(timeline wire.ClusterID, name string) string {
+	return path.Join(timeline.String(), "keyspaces", name) + "/"
 }
 
 // GroupsFolder returns the folder that has a subfolder for each group that is not a keyspace.
-func GroupsFolder(life wire.ClusterID) string { return life.String() + "/groups/" }
+func GroupsFolder(timeline wire.ClusterID) string { return timeline.String() + "/groups/" }
 
 // SnapshotsFolder returns the folder of one group that is not a keyspace.
-func SnapshotsFolder(life wire.ClusterID, id wire.GroupID) string {
-	return fmt.Sprintf("%s%d/", GroupsFolder(life), id)
+func SnapshotsFolder(timeline wire.ClusterID, id wire.GroupID) string {
+	return fmt.Sprintf("%s%d/", GroupsFolder(timeline), id)
 }
 
 // WholeCatalogPrefix returns the beginning of the keys of the catalog to which the diffs with a
 // From go back.
-func WholeCatalogPrefix(life wire.ClusterID, from wire.Index) string {
-	return fmt.Sprintf("%s%s-%d-%d-", SnapshotsFolder(life, wire.MetadataGroup), KindNames[KindSnapshot], from, from)
+func WholeCatalogPrefix(timeline wire.ClusterID, from wire.Index) string {
+	return fmt.Sprintf("%s%s-%d-%d-", SnapshotsFolder(timeline, wire.MetadataGroup), KindNames[KindSnapshot], from, from)
 }
 
 // Folder returns the folder of the history of a keyspace.
-func (id HistoryID) Folder(life wire.ClusterID) string {
-	return fmt.Sprintf("%s%d/", KeyspacesFolder(life, id.Name), id.Group)
+func (id HistoryID) Folder(timeline wire.ClusterID) string {
+	return fmt.Sprintf("%s%d/", KeyspacesFolder(timeline, id.Name), id.Group)
 }
 
 // PackKey returns the key for a new pack of a node. Its name begins with the time, so that packs
 // are listed in their order, and ends with random characters, so that it is unique.
-func PackKey(life wire.ClusterID, node wire.NodeID, now time.Time) string {
-	return fmt.Sprintf("%s%013d-%d-%s", PacksFolder(life), now.UnixMilli(), node, strings.ToLower(rand.Text()[:8]))
+func PackKey(timeline wire.ClusterID, node wire.NodeID, now time.Time) string {
+	return fmt.Sprintf("%s%013d-%d-%s", PacksFolder(timeline), now.UnixMilli(), node, strings.ToLower(rand.Text()[:8]))
 }
 
 // PacksFrom returns a text that sorts just before the keys of the packs from the time from on.
-func PacksFrom(life wire.ClusterID, from int64) string {
-	return fmt.Sprintf("%s%013d", PacksFolder(life), from)
+func PacksFrom(timeline wire.ClusterID, from int64) string {
+	return fmt.Sprintf("%s%013d", PacksFolder(timeline), from)
 }
 
 // WithNewSuffix returns a key that differs from one of PackKey's form only in its random end.
@@ -88,10 +88,10 @@ func PackNode(key string) wire.NodeID {
 //
 //	LIFE/keyspaces/NAME/GROUP/KIND-FROM-TO-REVISION-FIRST-LAST
 //	LIFE/groups/GROUP/KIND-FROM-TO-REVISION-FIRST-LAST
-func (e Extent) Key(life wire.ClusterID) string {
-	folder := GroupsFolder(life)
+func (e Extent) Key(timeline wire.ClusterID) string {
+	folder := GroupsFolder(timeline)
 	if e.Name != "" {
-		folder = KeyspacesFolder(life, e.Name)
+		folder = KeyspacesFolder(timeline, e.Name)
 	}
 	return fmt.Sprintf(
 		"%s%d/%s-%d-%d-%d-%d-%d",
@@ -108,7 +108,7 @@ func (e Extent) Key(life wire.ClusterID) string {
 
 // ParseKey is the reverse of Extent.Key. It reports false for any other key, such as that of a file
 // which somebody has put there.
-func ParseKey(life wire.ClusterID, key string) (e Extent, ok bool) {
+func ParseKey(timeline wire.ClusterID, key string) (e Extent, ok bool) {
 	folders := strings.Split(key, "/")
 	fields := strings.Split(folders[len(folders)-1], "-")
 	at := slices.Index(KindNames, fields[0])
@@ -130,11 +130,11 @@ func ParseKey(life wire.ClusterID, key string) (e Extent, ok bool) {
 	e.Revision = number(fields[3])
 	e.First, e.Last = number(fields[4]), number(fields[5])
 	// Encoding e again must give the same key. That validates all of its parts.
-	return e, e.Key(life) == key
+	return e, e.Key(timeline) == key
 }
 
 // IntentsFolder returns the folder of the intents, which announce uploads to the groups' folders.
-func IntentsFolder(life wire.ClusterID) string { return life.String() + "/intents/" }
+func IntentsFolder(timeline wire.ClusterID) string { return timeline.String() + "/intents/" }
 
 // IntentKey returns the key of the intent that announces the upload of e. It spells out the extent
 // as the object's own key does, but with dots for the slashes:
@@ -142,28 +142,28 @@ func IntentsFolder(life wire.ClusterID) string { return life.String() + "/intent
 //	LIFE/intents/NAME.GROUP.KIND-FROM-TO-REVISION-FIRST-LAST
 //
 // The intents of a group that is not a keyspace lack NAME and its dot.
-func (e Extent) IntentKey(life wire.ClusterID) string {
-	below := strings.TrimPrefix(e.Key(life), KeyspacesFolder(life, ""))
-	below = strings.TrimPrefix(below, GroupsFolder(life))
-	return IntentsFolder(life) + strings.ReplaceAll(below, "/", ".")
+func (e Extent) IntentKey(timeline wire.ClusterID) string {
+	below := strings.TrimPrefix(e.Key(timeline), KeyspacesFolder(timeline, ""))
+	below = strings.TrimPrefix(below, GroupsFolder(timeline))
+	return IntentsFolder(timeline) + strings.ReplaceAll(below, "/", ".")
 }
 
 // ParseIntentKey is the reverse of IntentKey. It reports false for any other key.
-func ParseIntentKey(life wire.ClusterID, key string) (Extent, bool) {
+func ParseIntentKey(timeline wire.ClusterID, key string) (Extent, bool) {
 	below := strings.ReplaceAll(path.Base(key), ".", "/")
-	if e, ok := ParseKey(life, KeyspacesFolder(life, "")+below); ok {
+	if e, ok := ParseKey(timeline, KeyspacesFolder(timeline, "")+below); ok {
 		return e, true
 	}
-	return ParseKey(life, GroupsFolder(life)+below)
+	return ParseKey(timeline, GroupsFolder(timeline)+below)
 }
 
 // CatalogDigestKey returns the key of the digest of the catalog that was saved last.
-func CatalogDigestKey(life wire.ClusterID) string { return life.String() + "/digests/catalog" }
+func CatalogDigestKey(timeline wire.ClusterID) string { return timeline.String() + "/digests/catalog" }
 
 // ProbesFolder returns the folder in which the nodes try whether they can use the bucket.
-func ProbesFolder(life wire.ClusterID) string { return life.String() + "/probes/" }
+func ProbesFolder(timeline wire.ClusterID) string { return timeline.String() + "/probes/" }
 
 // ProbeKey returns the key for a new probe.
-func ProbeKey(life wire.ClusterID) string {
-	return ProbesFolder(life) + strings.ToLower(rand.Text())
+func ProbeKey(timeline wire.ClusterID) string {
+	return ProbesFolder(timeline) + strings.ToLower(rand.Text())
 }

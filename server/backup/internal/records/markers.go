@@ -11,29 +11,31 @@ import (
 )
 
 // ForksFolder returns the folder in which a cluster stores a marker when it finds a fork. A fork
-// means that the life's folder holds a history that has diverged from the cluster's own.
-func ForksFolder(life wire.ClusterID) string { return life.String() + "/forks/" }
+// means that the timeline's folder holds a history that has diverged from the cluster's own.
+func ForksFolder(timeline wire.ClusterID) string { return timeline.String() + "/forks/" }
 
 // ForkKey returns the key of the marker of a fork that was found during a series.
-func ForkKey(life wire.ClusterID, series uint64) string { return fmt.Sprint(ForksFolder(life), series) }
+func ForkKey(timeline wire.ClusterID, series uint64) string {
+	return fmt.Sprint(ForksFolder(timeline), series)
+}
 
 // RecoveriesFolder returns the folder with the markers about recoveries of group 0 from a lost
 // quorum, and about the nodes that were given up.
-func RecoveriesFolder(life wire.ClusterID) string { return life.String() + "/recoveries/" }
+func RecoveriesFolder(timeline wire.ClusterID) string { return timeline.String() + "/recoveries/" }
 
-// ReconciledKey returns the key of the marker which says that the folder of life agrees with the
-// recovery of epoch e.
-func ReconciledKey(life wire.ClusterID, e epoch.Epoch) string {
-	return fmt.Sprint(RecoveriesFolder(life), uint64(e))
+// ReconciledKey returns the key of the marker which says that the folder of timeline agrees with
+// the recovery of epoch e.
+func ReconciledKey(timeline wire.ClusterID, e epoch.Epoch) string {
+	return fmt.Sprint(RecoveriesFolder(timeline), uint64(e))
 }
 
 // LeftPrefix begins the name in a LeftKey. The rest is the name in the ReconciledKey of its epoch.
 const LeftPrefix = "left-"
 
-// LeftKey returns the key of the marker which says that the cluster has left life after the
+// LeftKey returns the key of the marker which says that the cluster has left timeline after the
 // recovery of epoch e.
-func LeftKey(life wire.ClusterID, e epoch.Epoch) string {
-	return fmt.Sprint(RecoveriesFolder(life), LeftPrefix, uint64(e))
+func LeftKey(timeline wire.ClusterID, e epoch.Epoch) string {
+	return fmt.Sprint(RecoveriesFolder(timeline), LeftPrefix, uint64(e))
 }
 
 // MarkerEpoch returns the epoch in a ReconciledKey or a LeftKey, and 0 for any other key.
@@ -43,8 +45,8 @@ func MarkerEpoch(key string) uint64 {
 }
 
 // SettledKey returns the key of the marker which says that the operator has dealt with what
-// recoveries have lost of life.
-func SettledKey(life wire.ClusterID) string { return RecoveriesFolder(life) + "settled" }
+// recoveries have lost of timeline.
+func SettledKey(timeline wire.ClusterID) string { return RecoveriesFolder(timeline) + "settled" }
 
 // GoneMarker says that a node was given up. LastPack is a time in Unix milliseconds. No pack that
 // the node had stored by then has a later time in its key.
@@ -55,9 +57,9 @@ type GoneMarker struct {
 
 const goneMarkerName = "gone-%d-%d"
 
-// Key returns the key of the marker in the folder of life.
-func (m GoneMarker) Key(life wire.ClusterID) string {
-	return RecoveriesFolder(life) + fmt.Sprintf(goneMarkerName, m.Node, m.LastPack)
+// Key returns the key of the marker in the folder of timeline.
+func (m GoneMarker) Key(timeline wire.ClusterID) string {
+	return RecoveriesFolder(timeline) + fmt.Sprintf(goneMarkerName, m.Node, m.LastPack)
 }
 
 // ParseGoneMarker is the reverse of GoneMarker.Key. It reports false for any other key.

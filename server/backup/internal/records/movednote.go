@@ -8,7 +8,7 @@ import (
 )
 
 // movedFormat is the version of a MovedNote.
-var movedFormat = level.Floor.Format("backup moved")
+var movedFormat = level.MinServing.Format("backup moved")
 
 // MovedNote says where the backup has gone on after the series Left.
 type MovedNote struct {
@@ -16,12 +16,13 @@ type MovedNote struct {
 	Format       uint64
 	Left         uint64
 	To, Endpoint string `max:"text"`
-	Life         wire.ClusterID
+	Timeline     wire.ClusterID
 }
 
-// MovedKey names both series, because a reverted cluster may leave the same one for another place.
-func MovedKey(life wire.ClusterID, left, next uint64) string {
-	return fmt.Sprintf("%smoved-%d-%d", EarlierFolder(life), left, next)
+// MovedKey names both series, because a reverted cluster may leave the same one for another
+// location.
+func MovedKey(timeline wire.ClusterID, left, next uint64) string {
+	return fmt.Sprintf("%smoved-%d-%d", EarlierFolder(timeline), left, next)
 }
 
 // Encode returns the object at MovedKey.

@@ -31,29 +31,29 @@ type Watermark struct {
 // this content. Format is always 1. Life is the id of the history of the cluster that the folder
 // belongs to. Reaches is the list of watermarks.
 type storedWatermarks struct {
-	Format  uint8
-	Life    wire.ClusterID
-	Reaches []Watermark
+	Format   uint8
+	Timeline wire.ClusterID
+	Reaches  []Watermark
 }
 
 // WatermarksFolder returns the folder of the objects with watermarks.
-func WatermarksFolder(life wire.ClusterID) string { return life.String() + "/whole/" }
+func WatermarksFolder(timeline wire.ClusterID) string { return timeline.String() + "/whole/" }
 
 // WatermarksKey returns the key for a new object of watermarks. Its name is made like a pack's.
-func WatermarksKey(life wire.ClusterID, node wire.NodeID, now time.Time) string {
-	return WatermarksFolder(life) + path.Base(PackKey(life, node, now))
+func WatermarksKey(timeline wire.ClusterID, node wire.NodeID, now time.Time) string {
+	return WatermarksFolder(timeline) + path.Base(PackKey(timeline, node, now))
 }
 
 // EncodeWatermarks returns the content of an object with marks.
-func EncodeWatermarks(marks []Watermark, life wire.ClusterID) []byte {
-	return withChecksum(codec.Marshal(&storedWatermarks{Format: 1, Life: life, Reaches: marks}))
+func EncodeWatermarks(marks []Watermark, timeline wire.ClusterID) []byte {
+	return withChecksum(codec.Marshal(&storedWatermarks{Format: 1, Timeline: timeline, Reaches: marks}))
 }
 
 // DecodeWatermarks returns the watermarks in an object's content. It returns none if the object is
-// damaged, or belongs to another life.
-func DecodeWatermarks(content []byte, life wire.ClusterID) []Watermark {
+// damaged, or belongs to another timeline.
+func DecodeWatermarks(content []byte, timeline wire.ClusterID) []Watermark {
 	var stored storedWatermarks
-	if !decodeChecked(content, &stored) || stored.Format != 1 || stored.Life != life {
+	if !decodeChecked(content, &stored) || stored.Format != 1 || stored.Timeline != timeline {
 		return nil
 	}
 	return stored.Reaches

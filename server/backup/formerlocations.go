@@ -1,0 +1,197 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/util/syncutil"
+	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/records"
+)
+
+// A move of the backup is no decision about what the former location has. That may be writes which
+// the cluster is known to lack, or writes that it has lost unnoticed while the location was down.
+// So the leader of group 0 visits each former location once (DESIGN.md#writes-left-behind):
+//
+//  1. It compares the timelines there with the cluster, including the one that the backup has left,
+//     and adds the result to the present record (see missingwrites.go).
+//  2. It leaves a note of where the backup has gone (see movednote.go).
+//
+// A backup is often moved because its location is gone, so a visit that fails is no finding. It is
+// repeated, at longer and longer intervals, for the retention period.
+
+// visitFormerLocations makes the visits that are due, until the Shipper stops. It holds no lock
+// while it reads a former location, which may hang.
+func (s *Shipper) visitFormerLocations() {
+	lastTry := map[uint64]time.Time{}
+	for syncutil.Sleep(s.ctx, shipInterval) == nil {
+		locations := locationsOf(s.host.View())
+		present := locations[len(locations)-1]
+		// The newest come first, because their records know which of the older ones are done.
+		for i, former := range slices.Backward(locations[:len(locations)-1]) {
+			record := s.missingWrites.shown.Load() // It is nil unless this node leads group 0.
+			if record == nil || s.missingWrites.shownFor.Load() != backupLocationOf(present) {
+				break
+			}
+			v := record.visitOf(former.Series)
+			// A later stay at the same location has compared the timelines of this one.
+			hasReturned := slices.ContainsFunc(locations[i+1:], func(b catalog.Backup) bool {
+				return isAt(b, former.To, former.Endpoint)
+			})
+			if v.Ended || hasReturned || !isVisitDue(v, lastTry[v.Series]) {
+				continue
+			}
+			s.visitFormerLocation(v, former, locations[i+1], present)
+			lastTry[v.Series] = time.Now()
+		}
+	}
+}
+
+func isVisitDue(v records.Visit, lastTry time.Time) bool {
+	pause := leftBehindInterval
+	if v.FailingSince != 0 {
+		pause = pauseAfter(time.Since(timeAt(v.FailingSince)))
+	}
+	return time.Since(lastTry) >= pause
+}
+
+// visitFormerLocation does what v has left to do at the location former, which the backup has left
+// for next. It stores the result in the record of the present location.
+func (s *Shipper) visitFormerLocation(v records.Visit, former, next, present catalog.Backup) {
+	ctx, cancel := s.whileFollowed(s.ctx, present)
+	defer cancel()
+	// The function may outlast readTimelines, so it hands its result over through a channel.
+	compared := make(chan missingWritesRecord, 1)
+	isCompared := v.Compared
+	err := s.readTimelines(ctx, former, reachTimeout, func(ctx context.Context, t *target, found map[wire.ClusterID]foundTimeline) error {
+		if !isCompared {
+			record, err := s.compareFormerLocation(ctx, t, found[t.timelineID])
+			if err != nil {
+				return err
+			}
+			compared <- record
+		}
+		return s.leaveNote(ctx, t, next)
+	})
+	if ctx.Err() != nil {
+		return
+	}
+
+	// A later try would write to another cluster's folder if that cluster happened to be down.
+	if errors.Is(err, errOtherCluster) {
+		err = nil
+	}
+	v.Ended = err == nil
+	if err != nil && v.FailingSince == 0 {
+		v.FailingSince = time.Now().UnixMilli()
+		s.log.Warn("the backup's former location cannot be used, and is tried again later", "error", err)
+	} else if err != nil {
+		keep := max(time.Duration(present.KeepSeconds)*time.Second, DefaultKeep)
+		v.Ended = time.Since(timeAt(v.FailingSince)) > keep
+	}
+
+	unlock, err := s.missingWrites.lock(ctx)
+	if err != nil {
+		return
+	}
+	defer unlock()
+	if !s.leads(wire.MetadataGroup) {
+		return
+	}
+	s.runReview(ctx, present, func(record *missingWritesRecord) (mustBeStored bool) {
+		if len(compared) > 0 {
+			record.takeOver(<-compared, former)
+			v.Compared = true
+		}
+		record.setVisit(v)
+		return false
+	})
+}
+
+// compareFormerLocation returns the record of the former location t, with the entries of the
+// timeline left, which is the cluster's last there.
+func (s *Shipper) compareFormerLocation(ctx context.Context, t *target, left foundTimeline) (missingWritesRecord, error) {
+	_, record, err := s.loadMissingWrites(ctx, t)
+	if err != nil {
+		return record, err
+	}
+	left.id = t.timelineID // The place may have lost the objects that announce the life.
+	entries, err := s.listEnds(ctx, t, left)
+	if err != nil {
+		return record, err
+	}
+	record.add(entries...)
+	err = s.judgeUndecided(ctx, t, &record)
+	return record, err
+}
+
+// knowsAllLocations reports whether view has all locations that the backup has left. Only a cluster
+// that was founded at level 8 or later has a mark, and has always remembered them.
+func knowsAllLocations(view *catalog.View) bool {
+	return view.Founded() > wire.FoundingUnmarked && len(view.FormerBackups()) < catalog.MaxFormerBackups
+}
+
+// handleShowLeftTimelines leaves out the locations from which another cluster keeps this one out.
+// The answer leads to purges, and what a clone has deleted may be in use at its original.
+func (s *Shipper) handleShowLeftTimelines(ctx context.Context, _ ops.None) (left ops.LeftTimelines, _ error) {
+	view := s.host.View()
+	present := view.Backup()
+	left.KnowsAllLocations = knowsAllLocations(view)
+	for _, f := range view.FormerBackups() {
+		if s.isExcluded(catalog.Backup{To: f.To, Endpoint: f.Endpoint}) {
+			left.KnowsAllLocations = false
+			continue
+		}
+		timeline := ops.LeftTimeline{
+			Location: ops.FormerLocation{Location: f.To, Endpoint: f.Endpoint},
+			Timeline: cmp.Or(f.Timeline, s.cluster().String()),
+		}
+		if !isAt(present, f.To, f.Endpoint) && !slices.Contains(left.Timelines, timeline) {
+			left.Timelines = append(left.Timelines, timeline)
+		}
+	}
+
+	earlier, err := s.earlierTimelines(ctx, present)
+	for _, id := range earlier {
+		location := ops.FormerLocation{Location: present.To, Endpoint: present.Endpoint}
+		left.Timelines = append(left.Timelines, ops.LeftTimeline{Location: location, Timeline: id.String(), AtPresentLocation: true})
+	}
+	left.HasListed = err == nil
+	return left, nil
+}
+
+// earlierTimelines returns the predecessors of the present timeline at its location. A deletion
+// waits for it, so it gives up soon.
+func (s *Shipper) earlierTimelines(ctx context.Context, present catalog.Backup) ([]wire.ClusterID, error) {
+	if present.IsZero() {
+		return nil, nil
+	} else if s.isExcluded(present) {
+		return nil, errOtherCluster
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*shipNowTimeout)
+	defer cancel()
+	t, err := s.open(present)
+	if err != nil {
+		return nil, err
+	}
+	defer t.close()
+
+	all, err := findTimelines(ctx, t.bucket)
+	if err != nil || len(all) < 2 {
+		return nil, err
+	}
+	own, isRegistered := all[t.timelineID]
+	if !isRegistered {
+		return nil, errors.New("the current timeline is not registered yet")
+	}
+	timelines, err := lineage(ctx, t.bucket, all, own, own.name(ctx, t.bucket), 0)
+	if err != nil {
+		return nil, err
+	}
+	return timelines[1:], nil
+}

@@ -1,0 +1,136 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/util/guard"
+	"flotilla/raft/wire"
+	"flotilla/server/backup/bucket"
+)
+
+// A recovery may be told where the backup is (`cluster recover --from`). That can mean two things:
+//
+//   - The command's machine reaches the cluster's own place under another name.
+//   - The survivors' settings are of no use. The backup was moved or begun while they were down, or
+//     only a copy of it is left.
+//
+// This file tells them apart, by the timelines that the command has seen. A node never compares
+// with a place that lacks something which the command has seen.
+
+// locate returns the settings with which to read the backup for a recovery. elsewhere is false if
+// they are the cluster's own.
+func (s *Shipper) locate(
+	ctx context.Context,
+	own catalog.Backup,
+	named ops.BackupLocation,
+) (_ catalog.Backup, elsewhere bool, _ error) {
+	if !named.IsNamed() {
+		return own, false, nil
+	}
+	// The cluster's own place comes first, because it may have more than a copy of it.
+	if !own.IsZero() {
+		if _, err := s.findSeenTimeline(ctx, own, named.Timelines); err == nil {
+			return own, false, nil
+		}
+	}
+
+	// The command's file of credentials need not exist here.
+	credentials := []string{""}
+	if bucket.IsS3(named.URL) {
+		credentials = slices.Compact([]string{named.Credentials, own.Credentials, ""})
+	}
+	var failure error
+	for _, c := range credentials {
+		b := catalog.Backup{To: named.URL, Endpoint: named.Endpoint, Region: named.Region, Credentials: c}
+		timeline, err := s.findSeenTimeline(ctx, b, named.Timelines)
+		if err == nil {
+			b.Timeline = timeline.String()
+			return b, true, nil
+		}
+		failure = cmp.Or(failure, err)
+	}
+	return own, false, fmt.Errorf("node %d cannot read %s, and has that backup under no other name: %w",
+		s.host.NodeID(), named.URL, failure)
+}
+
+// findSeenTimeline checks that the place of b has all that the command has seen, and returns the
+// timeline there that continues the survivors' history. It returns in time even if a directory
+// hangs.
+func (s *Shipper) findSeenTimeline(ctx context.Context, b catalog.Backup, seen []ops.SeenTimeline) (wire.ClusterID, error) {
+	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
+	defer cancel()
+	var timeline wire.ClusterID
+	done := make(chan error, 1)
+	go func() {
+		done <- s.guard.Do(guard.NoGroup, panicLabel, func() error {
+			t, err := s.open(b)
+			if err != nil {
+				return err
+			}
+			defer t.close()
+			timeline, err = s.chooseSeenTimeline(ctx, t, seen)
+			return err
+		})
+	}()
+	select {
+	case err := <-done:
+		return timeline, err
+	case <-ctx.Done():
+		return wire.ClusterID{}, errors.New("it does not answer in time")
+	}
+}
+
+func (s *Shipper) chooseSeenTimeline(ctx context.Context, t *target, seen []ops.SeenTimeline) (none wire.ClusterID, _ error) {
+	found, err := findTimelines(ctx, t.bucket)
+	if err != nil {
+		return none, err
+	}
+	maps.DeleteFunc(found, func(id wire.ClusterID, _ foundTimeline) bool {
+		return !slices.ContainsFunc(seen, func(l ops.SeenTimeline) bool { return l.ID == id.String() })
+	})
+	timelines, err := describeTimelines(ctx, t.bucket, found)
+	if err != nil {
+		return none, err
+	}
+	for _, theirs := range seen {
+		if !slices.ContainsFunc(timelines, func(l Timeline) bool { return hasAllOf(l, theirs) }) {
+			return none, fmt.Errorf("it sees less of timeline %s there than the command does", theirs.ID)
+		}
+	}
+
+	// A copy has the timeline to which this node has shipped. After a move, only the times can
+	// tell.
+	var followed foundTimeline
+	for _, timeline := range found {
+		wasJoined := slices.ContainsFunc(timeline.series, func(series uint64) bool {
+			_, joined := s.joinedSeries.Load(series)
+			return joined
+		})
+		if wasJoined && timeline.began > followed.began {
+			followed = timeline
+		}
+	}
+	if followed.began != 0 {
+		return followed.id, nil
+	}
+	latest, isClear, err := latestOf(ctx, t.bucket, timelines)
+	if err == nil && !isClear {
+		err = fmt.Errorf("none of its timelines is clearly the last of this cluster: %s", formatTimelines(timelines))
+	}
+	return latest, err
+}
+
+// hasAllOf reports whether l is the timeline that the command has seen, and goes at least as far.
+func hasAllOf(l Timeline, seen ops.SeenTimeline) bool {
+	if l.ID != seen.ID {
+		return false
+	}
+	return seen.Began == 0 || (l.Began.UnixMilli() == seen.Began && l.Last.UnixMilli() >= seen.Last)
+}

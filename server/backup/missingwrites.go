@@ -105,7 +105,7 @@ func (s *Shipper) reviewMissingWritesIfDue() {
 		w.isCurrent = false
 		w.shown.Store(nil)
 		if !settings.IsZero() {
-			w.record = missingWritesRecord{} // The leader may change it, so it is not to be carried.
+			w.record = missingWritesRecord{} // The leader may change it, so do not keep it.
 		}
 		s.workErrors.record(workMissingWrites, nil)
 		return

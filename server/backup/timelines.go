@@ -341,3 +341,6 @@ func ranAlongside(ctx context.Context, b bucket.Bucket, earlier, later Timeline)
 	// A cluster that was ever recovered gives the id of a successor also after a revert.
 	return wasLeftAfterRevert(ctx, b, earlierID)
 }
+
+// Life is the name under which Timeline was released.
+type Life = Timeline

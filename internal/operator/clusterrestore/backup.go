@@ -78,7 +78,8 @@ func (s *sources) addBackup(ctx context.Context, q *Request, location string) (e
 	if err != nil {
 		return err
 	}
-	if sourcesTimeline != "" && sourcesTimeline != r.Timeline() { // The logs of two lives cannot be compared.
+	// The logs of two timelines cannot be compared.
+	if sourcesTimeline != "" && sourcesTimeline != r.Timeline() {
 		r.Close()
 		return fmt.Errorf("%w: the backup is read from timeline %s, but the other sources belong to timeline %s",
 			ErrMismatch, r.Timeline(), sourcesTimeline)

@@ -41,6 +41,7 @@ func Main(version string) int {
 		Out:         escape.Writer{To: os.Stdout, Keep: "\n\t"},
 		Err:         escape.Writer{To: os.Stderr, Keep: "\n\t"},
 		Terminal:    isTerminal(os.Stdout),
+		Width:       func() int { return terminalWidth(os.Stdout) },
 		ErrTerminal: isTerminal(os.Stderr),
 		Interactive: isTerminal(os.Stdin) && isTerminal(os.Stderr),
 		Version:     versionInfo(version),
@@ -48,6 +49,15 @@ func Main(version string) int {
 }
 
 func isTerminal(f *os.File) bool { return term.IsTerminal(int(f.Fd())) }
+
+// terminalWidth returns the number of columns of the terminal f, or 0 if that is unknown.
+func terminalWidth(f *os.File) int {
+	width, _, err := term.GetSize(int(f.Fd()))
+	if err != nil {
+		return 0
+	}
+	return width
+}
 
 // run executes one command line, prints its error if it fails, and returns the exit code.
 func run(args []string, sh *shell.Shell) int {

@@ -96,6 +96,7 @@ func reasonOf(err error) string {
 func printItems(sh *shell.Shell, mode string, items []ops.Aside) error {
 	var rows []row
 	table := shell.NewTable("node", "path", "size", "since", "reason", "standing", "data of")
+	table.Minor("since", "size", "reason")
 	for _, item := range items {
 		r := rowOf(item)
 		rows = append(rows, r)

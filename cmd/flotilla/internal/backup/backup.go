@@ -227,6 +227,7 @@ func backupList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 			addRenamed(c, runningKeyspaces, name, spans)
 		}
 		t := shell.NewTable("name", "from", "to", "revisions", "size", "note")
+		t.MinorIfBlank("note").Minor("size", "revisions", "from")
 		for i, span := range spans {
 			replaced := i+1 < len(spans) && spans[i+1].Name == span.Name
 			line, note := describeSpan(span, replaced, runningKeyspaces, clusterHasAny)
@@ -240,7 +241,7 @@ func backupList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 		if c.Mode == "json" {
 			return err
 		}
-		return t.Print(sh.Out)
+		return sh.PrintTable(t)
 	})
 }
 

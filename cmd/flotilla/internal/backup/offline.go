@@ -98,6 +98,7 @@ func offlineDump(sh *shell.Shell, mode, dir string) error {
 	head += fmt.Sprintf("group 0 applied to index %d: epoch %d, topology version %d, routing version %d, digest %08x",
 		view.Applied, view.Epoch, view.Topology.Version, view.Routing.Version, view.Digest())
 	nodes := shell.NewTable("node", "address", "http", "state", "generation")
+	nodes.Minor("http", "generation")
 	for _, n := range view.Topology.Nodes {
 		nodes.Row(n.ID, n.Addr, shell.OrDash(n.HTTP), n.State, n.Generation)
 	}
@@ -106,6 +107,7 @@ func offlineDump(sh *shell.Shell, mode, dir string) error {
 	groups := shell.NewTable(shell.Columns(
 		view.UsesKeyspaces, []string{"group", "voters", "learners", "shards"}, "keyspace",
 	)...)
+	groups.MinorIfBlank("learners").Minor("shards")
 	for _, g := range view.Groups {
 		groups.Row(shell.Columns[any](
 			view.UsesKeyspaces,
@@ -113,7 +115,8 @@ func offlineDump(sh *shell.Shell, mode, dir string) error {
 			shell.OrDash(g.Name),
 		)...)
 	}
-	return sh.Show(mode, fmt.Sprintf("%s\n\n%s\n\n%s", head, nodes, groups), dumpJSON(view))
+	text := fmt.Sprintf("%s\n\n%s\n\n%s", head, sh.FormatTable(nodes), sh.FormatTable(groups))
+	return sh.Show(mode, text, dumpJSON(view))
 }
 
 // shardsOf returns how many shards of the keys of package kv are routed to group.

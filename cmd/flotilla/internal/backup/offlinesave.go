@@ -189,6 +189,7 @@ func printSalvage(sh *shell.Shell, mode, path string, r *salvage.Report) error {
 		"group", "verdict", "index", "committed", "voters", "absent", "from", "written",
 		"lacks",
 	}, "keyspace")...)
+	t.MinorIfBlank("absent").Minor("committed", "index", "voters", "written", "from")
 	for _, g := range r.Groups {
 		written := "-"
 		if !g.Written.IsZero() {
@@ -204,7 +205,7 @@ func printSalvage(sh *shell.Shell, mode, path string, r *salvage.Report) error {
 		)...)
 	}
 
-	lines := append([]string{t.String()}, r.Notes...)
+	lines := append([]string{sh.FormatTable(t)}, r.Notes...)
 	if saved {
 		next := textutil.Command{"flotilla", "cluster", "restore", "--from", path}
 		lines = append(lines, fmt.Sprintf("%s: cluster %s, %s; next: %s",

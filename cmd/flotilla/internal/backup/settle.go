@@ -107,7 +107,7 @@ func printMissingWrites(sh *shell.Shell, mode string, list ops.MissingWritesList
 	case len(list.Keyspaces) == 0:
 		return sh.Show(mode, "there is nothing to settle", nil)
 	}
-	return t.Print(sh.Out)
+	return sh.PrintTable(t)
 }
 
 // settleRestored ends the warning about a keyspace that was just restored from the timeline that r

@@ -54,6 +54,7 @@ func printSummary(sh *shell.Shell, mode, path string, sum archive.Summary) error
 		[]string{"group", "kind", "index", "term", "epoch", "bytes", "shards"},
 		"keyspace",
 	)...)
+	groups.Minor("epoch", "term", "shards", "index", "kind")
 	byName := func(a, b snapshotstream.Header) int {
 		x, _ := view.FindGroup(a.Group)
 		y, _ := view.FindGroup(b.Group)
@@ -68,11 +69,12 @@ func printSummary(sh *shell.Shell, mode, path string, sum archive.Summary) error
 		)...)
 	}
 
-	nodes := shell.NewTable("node", "address", "http", "state")
+	nodes := shell.NewTable("node", "address", "http", "state").Minor("http")
 	for _, n := range view.Topology.Nodes {
 		nodes.Row(n.ID, n.Addr, shell.OrDash(n.HTTP), n.State)
 	}
-	return sh.Show(mode, fmt.Sprintf("%s\n\n%s\n\n%s", head, groups, nodes), summaryJSON(path, &sum))
+	text := fmt.Sprintf("%s\n\n%s\n\n%s", head, sh.FormatTable(groups), sh.FormatTable(nodes))
+	return sh.Show(mode, text, summaryJSON(path, &sum))
 }
 
 // countMembers counts the nodes that were not removed.

@@ -105,6 +105,7 @@ func printTimelines(ctx context.Context, sh *shell.Shell, mode string, source ba
 	}
 
 	t := shell.NewTable("life", "name", "began", "last written", "note")
+	t.Minor("began")
 	for _, l := range timelines {
 		line := listedTimeline{Timeline: l, Present: l.ID == source.Timeline}
 		note := ""
@@ -119,5 +120,5 @@ func printTimelines(ctx context.Context, sh *shell.Shell, mode string, source ba
 	if mode == "json" {
 		return err
 	}
-	return t.Print(sh.Out)
+	return sh.PrintTable(t)
 }

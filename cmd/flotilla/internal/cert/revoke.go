@@ -362,6 +362,7 @@ func certRevoked(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 
 		var results []revocationResult
 		t := shell.NewTable("which", "revoked", "until", "note")
+		t.MinorIfBlank("note").Minor("revoked", "until")
 		for _, r := range all {
 			x := revocationResult{
 				Which: r.String(),

@@ -81,7 +81,7 @@ func (f statusForm) print(sh *shell.Shell, st client.Status) error {
 				Overview: causes.Of(&st),
 			})
 		}
-		_, err := fmt.Fprintln(sh.Out, screen(&st))
+		_, err := fmt.Fprintln(sh.Out, screen(sh, &st))
 		return err
 	}
 
@@ -155,9 +155,9 @@ func noteIfStale(sh *shell.Shell, st *client.Status) {
 func printStatus(sh *shell.Shell, st *client.Status) error {
 	head := fmt.Sprintf("cluster %s (%s), epoch %d, as node %d sees it", st.Cluster, st.ClusterID, st.Epoch, st.Node)
 	parts := slices.Concat(
-		[]string{head, nodeTable(sh, st.Nodes).String(), groupTable(sh, st.Node, st.Groups).String()},
+		[]string{head, sh.FormatTable(nodeTable(sh, st.Nodes)), sh.FormatTable(groupTable(sh, st.Node, st.Groups))},
 		keyspaceParts(sh, st),
-		transferParts(st),
+		transferParts(sh, st),
 		pathParts(st.Paths),
 		[]string{verdictText(st)},
 	)
@@ -174,7 +174,8 @@ func keyspaceParts(sh *shell.Shell, st *client.Status) []string {
 	}
 	totals := fmt.Sprintf("keyspaces: %d, size: %s, writes/s: %.1f, watches: %d",
 		all.Count, progress.Size(all.SizeBytes), all.WritesPerSecond, all.Watches)
-	text := keyspace.WithStages(keyspace.WithLinks(keyspace.Table(sh, st.Keyspaces), st.Keyspaces), st.Keyspaces).String()
+	table := keyspace.WithStages(keyspace.WithLinks(keyspace.Table(sh, st.Keyspaces), st.Keyspaces), st.Keyspaces)
+	text := sh.FormatTable(table)
 	if more := all.Count - int64(len(st.Keyspaces)); more > 0 {
 		text += fmt.Sprintf("\nand %d more: flotilla keyspace list", more)
 	}
@@ -210,6 +211,7 @@ func nodeTable(sh *shell.Shell, nodes []client.NodeStatus) *shell.Table {
 	zoned := slices.ContainsFunc(nodes, func(n client.NodeStatus) bool { return n.Zone != "" })
 	headings := shell.Columns(zoned, []string{"node", "address", "state", "replicas", "leads", "version"}, "zone")
 	t := shell.NewTable(shell.Columns(sh.Terminal, headings, "disk used", "disk free", "certificate until")...)
+	t.Minor("certificate until", "disk used", "version", "replicas", "leads", "disk free", "zone")
 	for _, n := range nodes {
 		used, free := diskCells(n)
 		until := "-"
@@ -252,6 +254,7 @@ func groupTable(sh *shell.Shell, self wire.NodeID, groups []client.GroupStatus) 
 	)
 	headings = shell.Columns(hasKeyspaces, headings, "keyspace")
 	t := shell.NewTable(shell.Columns(hasNames, headings, "name")...)
+	t.MinorIfBlank("moving to", "learners").Minor("applied", "term", "commit", "lag", "learners", "voters")
 	for _, g := range groups {
 		leader := "none"
 		if g.Leader != 0 {
@@ -306,10 +309,10 @@ func lags(g client.GroupStatus) (cells []any) {
 
 // transferParts returns a title and a table for the snapshot transfers of the node that answered,
 // and the same for transfers between other nodes.
-func transferParts(st *client.Status) (parts []string) {
+func transferParts(sh *shell.Shell, st *client.Status) (parts []string) {
 	heads := []string{"group", "snapshot", "way", "progress"}
-	own := shell.NewTable(heads...)
-	others := shell.NewTable(heads...)
+	own := shell.NewTable(heads...).Minor("snapshot")
+	others := shell.NewTable(heads...).Minor("snapshot")
 	nameOf := st.Names()
 	for _, x := range st.Transfers {
 		direction := "from node "
@@ -330,10 +333,10 @@ func transferParts(st *client.Status) (parts []string) {
 		}
 	}
 	if own.HasRows() {
-		parts = append(parts, fmt.Sprintf("snapshots that node %d sends and receives", st.Node), own.String())
+		parts = append(parts, fmt.Sprintf("snapshots that node %d sends and receives", st.Node), sh.FormatTable(own))
 	}
 	if others.HasRows() {
-		parts = append(parts, "snapshots between other nodes", others.String())
+		parts = append(parts, "snapshots between other nodes", sh.FormatTable(others))
 	}
 	return parts
 }

@@ -16,7 +16,8 @@ import (
 
 func TestGroupTableShowsNames(t *testing.T) {
 	var out bytes.Buffer
-	must(t, groupTable(&shell.Shell{}, 1, []client.GroupStatus{{ID: 1}, {ID: 2, Name: "orders/17"}}).Print(&out))
+	sh := &shell.Shell{Out: &out}
+	must(t, sh.PrintTable(groupTable(sh, 1, []client.GroupStatus{{ID: 1}, {ID: 2, Name: "orders/17"}})))
 	if !regexp.MustCompile(`(?i) name\n1 .* -\n2 .* orders/17\n`).Match(out.Bytes()) {
 		t.Errorf("no column of names in\n%s", out.String())
 	}
@@ -26,12 +27,13 @@ func TestGroupTableShowsNames(t *testing.T) {
 // it has one, the table shows the figures as they are, even zeros and no leader.
 func TestGroupTableDistinguishesUnknownFromZero(t *testing.T) {
 	var out bytes.Buffer
-	err := groupTable(&shell.Shell{}, 4, []client.GroupStatus{
+	sh := &shell.Shell{Out: &out}
+	err := sh.PrintTable(groupTable(sh, 4, []client.GroupStatus{
 		{ID: 1, Voters: []wire.NodeID{1, 2, 3}},
 		{ID: 2, Voters: []wire.NodeID{1, 2, 3}, Leader: 2},
 		{ID: 3, Voters: []wire.NodeID{1, 2, 4}},
 		{ID: 5, Voters: []wire.NodeID{1, 2}, Learners: []wire.NodeID{4}, Term: 7},
-	}).Print(&out)
+	}))
 	must(t, err)
 	for _, row := range []string{
 		`1 +- +- +- +- +1 2 3`, `2 +2 +- +- +- +1 2 3`, `3 +none +0 +0 +0 +1 2 4`, `5 +none +7 +0 +0 +1 2 +4`,

@@ -45,9 +45,9 @@ func TestPathsAreShownExceptInPipedText(t *testing.T) {
 
 func TestNetworkLineLeavesAFullScreenAlone(t *testing.T) {
 	st := tenantsOn(30)[1]
-	without := screen(st)
+	without := screen(&shell.Shell{}, st)
 	st.Paths = somePaths
-	if got := screen(st); got != without {
+	if got := screen(&shell.Shell{}, st); got != without {
 		t.Errorf("got\n%s", got)
 	}
 }

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"fmt"
+	"math"
 	"regexp"
 	"slices"
 	"strings"
@@ -39,14 +40,14 @@ const (
 //
 // The verdict and the footer get the lines that they need. The causes and then the nodes share
 // the rest. If a line is still free, it describes the network.
-func screen(st *client.Status) string {
+func screen(sh *shell.Shell, st *client.Status) string {
 	o := causes.Of(st)
 	head := wrap(verdictLine(st, o), "", "", 2)
 	foot := footer(st)
 	// One line is the blank one above the footer.
 	free := screenLines - len(head) - len(foot) - 1
 	middle := causeLines(o.Causes, free-nodeLines)
-	middle = append(middle, shortNodeTable(st.Nodes, free-len(middle))...)
+	middle = append(middle, shortNodeTable(sh, st.Nodes, free-len(middle))...)
 	if len(middle) < free && len(st.Paths) > 0 {
 		foot = slices.Insert(foot, 0, clip(networkLine(st.Paths), screenWidth))
 	}
@@ -185,9 +186,8 @@ func clip(s string, width int) string {
 func cutAt(s string, n int) string { return strings.ToValidUTF8(s[:n], "") }
 
 // shortNodeTable returns an empty line and the members, in up to limit lines. If not all fit, those
-// that are not up come first. Until the table fits the width, columns are dropped from the right,
-// and then addresses are cut.
-func shortNodeTable(nodes []client.NodeStatus, limit int) []string {
+// that are not up come first.
+func shortNodeTable(sh *shell.Shell, nodes []client.NodeStatus, limit int) []string {
 	nodes = slices.DeleteFunc(slices.Clone(nodes), func(n client.NodeStatus) bool {
 		return n.State == "removed"
 	})
@@ -202,7 +202,18 @@ func shortNodeTable(nodes []client.NodeStatus, limit int) []string {
 		more = fmt.Sprintf("and %d more: flotilla member list", len(nodes)-rows)
 		nodes = upNodesLast(nodes)[:rows]
 	}
-	return slices.Concat([]string{""}, fitNodeTable(nodes), wrap(more, "", "", 1))
+	if !sh.Terminal {
+		return slices.Concat([]string{""}, pipedNodeTable(nodes), wrap(more, "", "", 1))
+	}
+
+	t := fullNodeLayout(nodes).table(nodes)
+	t.Minor("version", "disk free", "disk used", "leads", "zone", "address")
+	lines, note := sh.FitTable(t)
+	// If no line is left for the note, the footer still points to the full status.
+	if note != "" && more == "" && len(nodes) < rows {
+		more = note
+	}
+	return slices.Concat([]string{""}, lines, wrap(more, "", "", 1))
 }
 
 // upNodesLast returns first the nodes that are not up, and then the others.
@@ -228,18 +239,25 @@ type nodeLayout struct {
 	zoned bool
 }
 
-// fitNodeTable lays the table out again and again, each time narrower, until it fits the screen or
-// cannot get any narrower.
-func fitNodeTable(nodes []client.NodeStatus) []string {
+// fullNodeLayout returns the layout with all columns and whole addresses.
+func fullNodeLayout(nodes []client.NodeStatus) nodeLayout {
+	return nodeLayout{
+		addressWidth: math.MaxInt,
+		zoned:        slices.ContainsFunc(nodes, func(n client.NodeStatus) bool { return n.Zone != "" }),
+	}
+}
+
+// pipedNodeTable returns the table for a pipe, where scripts rely on its first three columns and on
+// the screen's width. Until it fits, columns are dropped from the right, and then addresses are
+// cut.
+func pipedNodeTable(nodes []client.NodeStatus) []string {
 	// The columns node, address and state are never dropped.
 	const alwaysShown = 3
 	tooWide := func(line string) bool { return len(line) > screenWidth }
-	layout := nodeLayout{
-		addressWidth: screenWidth,
-		zoned:        slices.ContainsFunc(nodes, func(n client.NodeStatus) bool { return n.Zone != "" }),
-	}
+	layout := fullNodeLayout(nodes)
+	layout.addressWidth = screenWidth
 	for {
-		lines := layout.lines(nodes)
+		lines := strings.Split(layout.table(nodes).String(), "\n")
 		if layout.addressWidth <= len("...") || !slices.ContainsFunc(lines, tooWide) {
 			return lines
 		}
@@ -260,7 +278,7 @@ func (l nodeLayout) headings() []string {
 	return all[:len(all)-l.dropped]
 }
 
-func (l nodeLayout) lines(nodes []client.NodeStatus) []string {
+func (l nodeLayout) table(nodes []client.NodeStatus) *shell.Table {
 	t := shell.NewTable(l.headings()...)
 	for _, n := range nodes {
 		cells := []any{n.ID, clip(escape.Line(n.Address), l.addressWidth), n.State}
@@ -271,7 +289,7 @@ func (l nodeLayout) lines(nodes []client.NodeStatus) []string {
 		cells = append(cells, n.Leads, used, free, shell.OrDash(n.Version))
 		t.Row(cells[:len(cells)-l.dropped]...)
 	}
-	return strings.Split(t.String(), "\n")
+	return t
 }
 
 // footer returns up to four lines: the totals of the keyspaces, the work that is under way, and who

@@ -8,6 +8,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
+	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/status/causes"
 	"flotilla/internal/admin/status/findings"
 	"flotilla/internal/admin/status/findings/emit"
@@ -268,7 +269,7 @@ func TestStatusFitsOneScreen(t *testing.T) {
 			all := tenantsOn(c.nodes)
 			c.happen(all)
 			st := all.survey()
-			text, found := screen(st), causes.Of(st).Causes
+			text, found := screen(&shell.Shell{}, st), causes.Of(st).Causes
 			t.Log("\n" + text)
 			checkFits(t, text)
 			flat := strings.Join(strings.Fields(text), " ")
@@ -304,7 +305,7 @@ func TestLongestTextsFitOneScreen(t *testing.T) {
 	for _, kind := range []*findings.Kind{findings.Disk, findings.LimitNear, findings.ChecksOff} {
 		text := phrase.Of("%s: %s", long[:100], phrase.Detail(long[102:]))
 		st.Findings = append(st.Findings, emit.OnNode(1, kind, text, phrase.Next("long", long)))
-		checkFits(t, screen(st))
+		checkFits(t, screen(&shell.Shell{}, st))
 	}
 }
 
@@ -336,7 +337,7 @@ func TestOutageNamesTheWayOnAfterTheCaution(t *testing.T) {
 	all := tenantsOn(3)
 	all.stop(1, 3)
 	st := all.survey()
-	text := screen(st)
+	text := screen(&shell.Shell{}, st)
 	for _, command := range []string{
 		"`flotilla status --endpoints " + st.Nodes[0].Address + "`",
 		"`flotilla cluster recover --gone 1,3`",
@@ -376,7 +377,7 @@ func TestRiskOfLossComesFirstAndKeepsItsNames(t *testing.T) {
 		next := phrase.Next("long", strings.Repeat("step ", 50))
 		all[2].Findings = append(all[2].Findings, emit.Finding(kind, text, next))
 	}
-	text := screen(all.survey())
+	text := screen(&shell.Shell{}, all.survey())
 	risk, listed := strings.Index(text, "of-low_redundancy"), strings.Index(text, "of-node_listed")
 	if risk < 0 || listed < risk {
 		t.Errorf("got:\n%s", text)
@@ -395,5 +396,21 @@ func TestEtcdPortIsMissedOnlyIfAllNodesMissIt(t *testing.T) {
 		if got := causes.Of(all.survey()).KeyspacesAvailable; got != available.want {
 			t.Errorf("up to node %d: %d keyspaces are available", available.reporter, got)
 		}
+	}
+}
+
+func TestATerminalGetsWholeAddressesOrNone(t *testing.T) {
+	st := tenantsOn(3).survey()
+	onTerminal := func(width int) string {
+		return screen(&shell.Shell{Terminal: true, Width: func() int { return width }}, st)
+	}
+
+	narrow := onTerminal(80)
+	checkFits(t, narrow)
+	if strings.Contains(narrow, "flotilla-peers") || !strings.Contains(narrow, "(1 column hidden") {
+		t.Errorf("a narrow terminal gets:\n%s", narrow)
+	}
+	if wide := onTerminal(200); !strings.Contains(wide, st.Nodes[0].Address) || strings.Contains(wide, "hidden") {
+		t.Errorf("a wide terminal gets:\n%s", wide)
 	}
 }

@@ -160,7 +160,7 @@ func etcdList(ctx context.Context, sh *shell.Shell, k *etcdclient.Client, reques
 	if k.Mode == "json" {
 		return nil
 	}
-	return t.Print(sh.Out)
+	return sh.PrintTable(t)
 }
 
 func etcdDel(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {

@@ -217,7 +217,7 @@ func kvScan(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 					textutil.ShellWord(s.Args[0]) + " --prefix",
 			})
 		}
-		return t.Print(sh.Out)
+		return sh.PrintTable(t)
 	})
 }
 

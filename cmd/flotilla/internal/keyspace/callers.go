@@ -22,8 +22,8 @@ const manyConnects = 10
 // withDetails formats t, and adds details[i] on an indented line under row i, unless it is empty.
 // The details are not a column because they may contain long keys, which would make the table
 // too wide.
-func withDetails(t *shell.Table, details []string) string {
-	lines := strings.Split(t.String(), "\n")
+func withDetails(sh *shell.Shell, t *shell.Table, details []string) string {
+	lines := strings.Split(sh.FormatTable(t), "\n")
 	for i, text := range details {
 		if text != "" {
 			// Line 0 has the headings.
@@ -34,9 +34,10 @@ func withDetails(t *shell.Table, details []string) string {
 }
 
 // clientSection returns the part of "keyspace show" that lists the busiest clients.
-func clientSection(r *diagnose.Report) string {
+func clientSection(sh *shell.Shell, r *diagnose.Report) string {
 	t := shell.NewTable("busiest clients, last 5m",
 		"serial", "address", "requests/s", "gets", "lists", "writes", "failed", "sent", "agent")
+	t.MinorIfBlank("serial", "agent").Minor("gets", "lists", "writes", "agent", "failed", "sent", "serial")
 	var details []string
 	for _, c := range r.Clients {
 		t.Row(
@@ -70,7 +71,7 @@ func clientSection(r *diagnose.Report) string {
 	}
 	text := "No client has made a request in the last 5 minutes."
 	if t.HasRows() {
-		text = withDetails(t, details)
+		text = withDetails(sh, t, details)
 	}
 	if len(r.Missing) > 0 {
 		text += "\nClients and slow requests are missing for nodes that are down or hung: " +
@@ -98,7 +99,7 @@ func shortSerial(serial string) string {
 }
 
 // slowSection returns the part of "keyspace show" that lists the slow requests.
-func slowSection(r *diagnose.Report) string {
+func slowSection(sh *shell.Shell, r *diagnose.Report) string {
 	// ThresholdUS is the duration, in microseconds, above which a request counts as slow. It is 0
 	// if no node has reported a threshold.
 	if len(r.Slow) == 0 && r.ThresholdUS == 0 {
@@ -109,6 +110,7 @@ func slowSection(r *diagnose.Report) string {
 	}
 
 	t := shell.NewTable("slow requests, last 1h", "took", "user", "serial", "address", "node", "request")
+	t.MinorIfBlank("serial").Minor("node", "serial", "address")
 	var details []string
 	for _, s := range r.Slow {
 		t.Row(
@@ -134,16 +136,17 @@ func slowSection(r *diagnose.Report) string {
 		}
 		details = append(details, text)
 	}
-	return withDetails(t, details)
+	return withDetails(sh, t, details)
 }
 
 // expiringSection returns the part of "keyspace show" that lists the clients' certificates that
 // expire soon. A certificate is Overdue in the last quarter of its lifetime.
-func expiringSection(r *diagnose.Report) string {
+func expiringSection(sh *shell.Shell, r *diagnose.Report) string {
 	if len(r.Certificates) == 0 {
 		return ""
 	}
 	t := shell.NewTable("certificates that expire soon", "expires", "used from", "connections", "serial")
+	t.Minor("connections", "used from")
 	for _, c := range r.Certificates {
 		expires := time.UnixMilli(c.EndsUnixMS).Format(time.DateTime)
 		if c.Overdue {
@@ -151,5 +154,5 @@ func expiringSection(r *diagnose.Report) string {
 		}
 		t.Row(c.Name, expires, c.Host, c.Connections, c.Serial)
 	}
-	return t.String()
+	return sh.FormatTable(t)
 }

@@ -395,6 +395,11 @@ func Table(sh *shell.Shell, keyspaces []protocol.KeyspaceStatus) *shell.Table {
 		"keyspace", "group", "state", "size", "quota", "keys", "revision", "writes/s",
 		"watches", "alarm",
 	}, "access", "trusts")...)
+	// These lists include the columns that withUsage and WithLinks may append.
+	t.MinorIfBlank("alarm", "latency", "lag").Minor(
+		"leases", "conns", "bytes/s", "trusts", "revision", "compared", "watches", "latency", "refused",
+		"reads/s", "keys", "access", "writes/s", "quota", "backup", "size",
+	)
 	for _, k := range keyspaces {
 		cells := []any{k.Name, k.Group, StateCell(sh, k.State), "-", "-", "-", "-", "-", k.Watches, "-"}
 		if k.Measured {

@@ -197,13 +197,14 @@ func percent(part, whole int64) string {
 // prefixSection returns a table of the largest key prefixes, followed by notes on how exact its
 // figures are. They are Estimated if they come from a sample of the keys, and Provisional if a
 // later count can improve that estimate.
-func (s shownSpace) prefixSection() string {
+func (s shownSpace) prefixSection(sh *shell.Shell) string {
 	prefixes, approxMark := s.Prefixes, ""
 	if prefixes.Estimated {
 		approxMark = "~"
 	}
 
 	t := shell.NewTable("largest prefixes", "share", "size", "live", "history", "keys", "old versions")
+	t.Minor("old versions", "keys", "live", "history", "share")
 	// rest is the size outside the listed prefixes. The rows form a tree: /a/b/ at depth 1 is a
 	// part of /a/ at depth 0. So only the rows of depth 0 are subtracted.
 	rest := prefixes.TotalBytes
@@ -221,7 +222,7 @@ func (s shownSpace) prefixSection() string {
 		if rest*100 >= prefixes.TotalBytes {
 			t.Row("(all others)", approxMark+percent(rest, prefixes.TotalBytes), progress.Size(rest))
 		}
-		lines = append(lines, t.String())
+		lines = append(lines, sh.FormatTable(t))
 	} else if prefixes.TotalBytes > 0 && !prefixes.Provisional {
 		lines = append(lines, "The keys are spread evenly: no prefix has 1% of the size.")
 	}

@@ -167,9 +167,9 @@ func keyspaceTop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 			return err
 		}
 		if !sh.Terminal || c.Mode == "json" || once {
-			return shell.PrintRows(sh, c.Mode, top, topTable(top))
+			return shell.PrintRows(sh, c.Mode, top, topTable(top, order))
 		}
-		view.redrawUntilSignal(sh, view.text(top, total))
+		view.redrawUntilSignal(sh, view.text(sh, top, total))
 		return nil
 	})
 }
@@ -190,9 +190,9 @@ func (v topView) fetch() (top []protocol.KeyspaceStatus, total int, _ error) {
 	return sorted[:min(len(sorted), v.limit)], len(all), err
 }
 
-func (v topView) text(top []protocol.KeyspaceStatus, total int) string {
+func (v topView) text(sh *shell.Shell, top []protocol.KeyspaceStatus, total int) string {
 	return fmt.Sprintf("%d of %d keyspaces by %s, over the last %d s; Ctrl-C ends\n\n%s",
-		len(top), total, v.order, protocol.LoadSeconds, topTable(top))
+		len(top), total, v.order, protocol.LoadSeconds, sh.FormatTable(topTable(top, v.order)))
 }
 
 // redrawUntilSignal shows text, and then keeps replacing it by a fresh list. An error does not end
@@ -214,12 +214,25 @@ func (v topView) redrawUntilSignal(sh *shell.Shell, text string) {
 		case err != nil:
 			text = "no answer, trying again: " + escape.Line(err.Error())
 		default:
-			text = v.text(top, total)
+			text = v.text(sh, top, total)
 		}
 	}
 }
 
-func topTable(keyspaces []protocol.KeyspaceStatus) *shell.Table {
+// topColumnsOfOrder lists the columns that show the figure of each --sort. They are never left out.
+var topColumnsOfOrder = map[string][]string{
+	"reads":       {"reads/s"},
+	"writes":      {"writes/s"},
+	"bytes":       {"in/s", "out/s"},
+	"latency":     {"read", "write"},
+	"watches":     {"watches"},
+	"leases":      {"leases"},
+	"connections": {"conns"},
+	"refused":     {"refused"},
+	"size":        {"size"},
+}
+
+func topTable(keyspaces []protocol.KeyspaceStatus, order string) *shell.Table {
 	t := shell.NewTable(
 		"keyspace",
 		"reads/s",
@@ -234,6 +247,12 @@ func topTable(keyspaces []protocol.KeyspaceStatus) *shell.Table {
 		"size",
 		"refused",
 	)
+	minor := []string{
+		"leases", "conns", "watches", "in/s", "out/s", "size", "read", "write", "refused", "reads/s", "writes/s",
+	}
+	t.Minor(slices.DeleteFunc(minor, func(head string) bool {
+		return slices.Contains(topColumnsOfOrder[order], head)
+	})...)
 	for _, k := range keyspaces {
 		l := k.Usage.Recent
 		t.Row(
@@ -305,17 +324,17 @@ func keyspaceShow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 			obstacleAdvice(k, declared),
 			writeRateAdvice(name, diagnosis.WriteRate),
 			linkSection(k, link),
-			space.prefixSection(),
+			space.prefixSection(sh),
 			space.advice(k, declared),
-			loadTable(k).String(),
+			sh.FormatTable(loadTable(k)),
 		}
 		if answered {
 			callers := &diagnosis.Callers
-			parts = append(parts, clientSection(callers), slowSection(callers), expiringSection(callers))
+			parts = append(parts, clientSection(sh, callers), slowSection(sh, callers), expiringSection(sh, callers))
 		}
 
 		parts = slices.DeleteFunc(parts, func(part string) bool { return part == "" })
-		parts = append(parts, replicaTable(group).String())
+		parts = append(parts, sh.FormatTable(replicaTable(group)))
 		if k.History != nil && len(k.History.Events) > 0 {
 			t := shell.NewTable("when", "event")
 			for _, e := range k.History.Events {
@@ -496,7 +515,7 @@ func keyspaceFacts(
 // two minutes as bars.
 func loadTable(k protocol.KeyspaceStatus) *shell.Table {
 	l := k.Usage.Recent
-	t := shell.NewTable("last 10s", "per second", "mean", "slowest", "last 2m")
+	t := shell.NewTable("last 10s", "per second", "mean", "slowest", "last 2m").Minor("last 2m", "slowest")
 	bars := func(figure func(protocol.Load) int64) string {
 		if k.History == nil {
 			return ""
@@ -548,7 +567,7 @@ func sparkline(values []int64) string {
 }
 
 func replicaTable(g protocol.GroupStatus) *shell.Table {
-	t := shell.NewTable("node", "role", "state", "applied", "lag")
+	t := shell.NewTable("node", "role", "state", "applied", "lag").Minor("applied")
 	for _, r := range g.Replicas {
 		role := "voter"
 		if r.Node == g.Leader {

@@ -37,7 +37,7 @@ func TestKeyspaceShowExplainsItself(t *testing.T) {
 		"off (not set)":        unset.String(),
 		"7 (too many streams), 85 (quota or disk full)": refusalsByLimit(protocol.Refusals{Streams: 7, Space: 85}),
 		"compacts every 5m":                             facts,
-		"012345..cdef": clientSection(&diagnose.Report{
+		"012345..cdef": clientSection(&shell.Shell{}, &diagnose.Report{
 			Clients: []diagnose.Client{{Serial: "0123456789abcdef"}},
 		}),
 		"cluster recover": leaderAdvice(protocol.KeyspaceStatus{
@@ -117,6 +117,36 @@ func TestQuotaOfAStandbysCopyIsRaisedAtTheSource(t *testing.T) {
 	} {
 		if got := full.advice(k, declared); !strings.HasSuffix(got, want) {
 			t.Errorf("want %q in:\n%s", want, got)
+		}
+	}
+}
+
+func TestListsOfKeyspacesFitANarrowTerminal(t *testing.T) {
+	sh := &shell.Shell{Terminal: true, Width: func() int { return 80 }}
+	all := []protocol.KeyspaceStatus{{
+		Name:     strings.Repeat("n", 50),
+		Group:    1234567,
+		State:    protocol.GroupOK,
+		Measured: true,
+		Alarm:    protocol.AlarmNoSpace,
+	}}
+	for _, c := range []struct {
+		table *shell.Table
+		keeps []string
+	}{
+		{withUsage(Table(sh, all), all), []string{all[0].Name, "1234567", "NOSPACE"}},
+		{topTable(all, "leases"), []string{all[0].Name, "LEASES"}},
+	} {
+		text := sh.FormatTable(c.table)
+		for line := range strings.SplitSeq(text, "\n") {
+			if len(line) > 80 {
+				t.Errorf("this line is too wide: %s", line)
+			}
+		}
+		for _, want := range c.keeps {
+			if !strings.Contains(text, want) {
+				t.Errorf("%s is missing from:\n%s", want, text)
+			}
 		}
 	}
 }

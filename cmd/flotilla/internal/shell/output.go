@@ -8,12 +8,10 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/urfave/cli/v2"
 
 	"flotilla/cmd/flotilla/internal/cmdline"
-	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/raft/wire"
 )
 
@@ -81,75 +79,6 @@ func PrintJSON(w io.Writer, v any) error {
 	return e.Encode(v)
 }
 
-// Table collects rows of text, and prints them in aligned columns. The first line has the headings.
-// The last column is not padded, so a value that a user has stored belongs there.
-type Table struct{ lines []string }
-
-// NewTable returns a table with these headings.
-func NewTable(heads ...string) *Table {
-	return &Table{[]string{strings.ToUpper(strings.Join(heads, "\t"))}}
-}
-
-// Row adds a row.
-func (t *Table) Row(cells ...any) {
-	texts := make([]string, len(cells))
-	for i, c := range cells {
-		texts[i] = escape.Line(fmt.Sprint(c))
-	}
-	t.lines = append(t.lines, strings.Join(texts, "\t"))
-}
-
-// AppendColumns adds the columns of more to the right of t, and returns t. Both must have the same
-// number of rows.
-func (t *Table) AppendColumns(more *Table) *Table {
-	for i := range t.lines {
-		t.lines[i] += "\t" + more.lines[i]
-	}
-	return t
-}
-
-// HasRows reports whether t has more than its headings.
-func (t *Table) HasRows() bool { return len(t.lines) > 1 }
-
-// maxAlignedCell is the width of the widest cell that widens its column. A wider one, such as a
-// long key, shifts only its own row. Otherwise every row would be padded to it.
-const maxAlignedCell = 120
-
-// Print writes t with aligned columns.
-func (t *Table) Print(out io.Writer) error {
-	var widths []int
-	for _, line := range t.lines {
-		cells := strings.Split(line, "\t")
-		for i, cell := range cells[:len(cells)-1] {
-			if i == len(widths) {
-				widths = append(widths, 0)
-			}
-			if width := utf8.RuneCountInString(cell); width <= maxAlignedCell {
-				widths[i] = max(widths[i], width)
-			}
-		}
-	}
-
-	for _, line := range t.lines {
-		var row strings.Builder
-		cells := strings.Split(line, "\t")
-		for i, cell := range cells[:len(cells)-1] {
-			fmt.Fprintf(&row, "%-*s  ", widths[i], cell)
-		}
-		if _, err := fmt.Fprintln(out, row.String()+cells[len(cells)-1]); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// String returns the table without its last line feed.
-func (t *Table) String() string {
-	var b strings.Builder
-	_ = t.Print(&b) // a Builder never fails
-	return strings.TrimSuffix(b.String(), "\n")
-}
-
 // FormatList returns ids as "1 2 3", or "-" if there are none.
 func FormatList[T any](ids []T) string {
 	if len(ids) == 0 {
@@ -171,7 +100,7 @@ func Columns[T any](wanted bool, cells []T, extra ...T) []T {
 // table t.
 func PrintRows[T any](sh *Shell, mode string, rows []T, t *Table) error {
 	if mode != "json" {
-		return t.Print(sh.Out)
+		return sh.PrintTable(t)
 	}
 	for _, r := range rows {
 		if err := PrintJSON(sh.Out, r); err != nil {

@@ -24,6 +24,9 @@ type Shell struct {
 	Out, Err io.Writer
 	// Terminal is set if Out is a terminal. Results are tables then, and JSON otherwise.
 	Terminal bool
+	// Width returns the present width of that terminal in columns. If it is nil or returns 0, the
+	// width is unknown, and tables keep all their columns.
+	Width func() int
 	// ErrTerminal is set if Err is a terminal.
 	ErrTerminal bool
 	// Interactive is set if a person can be prompted: In and Err are both terminals.

@@ -342,6 +342,14 @@ func TestTokenGuardsEveryPath(t *testing.T) {
 	}
 }
 
+// The list of keyspaces can fill several screens, and would hide a node that is down.
+func TestPageShowsNodesBeforeKeyspaces(t *testing.T) {
+	_, afterNodes, _ := bytes.Cut(pageHTML, []byte(`<section id="nodes">`))
+	if !bytes.Contains(afterNodes, []byte(`<tbody id="keyspaces">`)) {
+		t.Error("the list of keyspaces does not follow the nodes")
+	}
+}
+
 // TestOtherSitesCannotWrite: a page in a browser must not write to a node on the same machine.
 func TestOtherSitesCannotWrite(t *testing.T) {
 	w := newHTTPNode(t, Config{})

@@ -7,7 +7,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 commits=([1]=9afe1c3 [2]=36900b6 [3]=2f946b7 [4]=d2de8835 [5]=d245e5d7 [6]=bf28cffce [7]=b152776e0 [8]=dc8754a3d [9]=6011c82cd [10]=d4ebc0350)
-names=(0.1 0.2 0.3 0.4 0.5 0.6 0.7 0.8 0.9 0.10 0.9-level2 0.9-level8 0.5-revoked-node 0.8-embedder)
+names=(0.1 0.2 0.3 0.4 0.5 0.6 0.7 0.8 0.9 0.10 0.9-level2 0.9-level8 0.5-revoked-node 0.8-embedder 0.10-standby)
 usage() { sed -n '2,6p' scripts/fixtures.sh | sed 's/^# \{0,1\}//'; }
 case "${1:-}" in
 "") ;;
@@ -33,7 +33,7 @@ go build -o "$work/record" ./integration/released/record
 for name in "${names[@]}"; do
 	archive=integration/released/testdata/$name.tar.zst
 	[ ! -e "$archive" ] || continue
-	[[ $name =~ ^0\.([0-9]+)(-level([0-9]+)|-revoked-node|-embedder)?$ ]] || { usage >&2; exit 2; }
+	[[ $name =~ ^0\.([0-9]+)(-level([0-9]+)|-revoked-node|-embedder|-standby)?$ ]] || { usage >&2; exit 2; }
 	release=${BASH_REMATCH[1]} package=cmd/flotilla flags=()
 	case ${BASH_REMATCH[2]} in
 	-level*) # The release of that level founds the cluster.
@@ -42,6 +42,7 @@ for name in "${names[@]}"; do
 		release=$founder flags=(-then "$program")
 		;;
 	-revoked-node) flags=(-revoke-node) ;;
+	-standby) flags=(-standby) ;;
 	-embedder) package=integration/versions/program flags=(-embedder) ;;
 	esac
 	build "$release" "$package"

@@ -39,10 +39,7 @@ func (w *world) compare(m *member, c *client.Client, want released.State, from o
 	}
 	w.equal("kv", want.KV, kv)
 
-	for name, k := range want.Keyspaces {
-		w.compareContent(m, name, k.Content, from)
-		w.comparePolicy(c, name, k)
-	}
+	w.compareKeyspaces(m, c, want, from)
 	view := m.Host.View()
 	for _, k := range view.Keyspaces() {
 		if _, expected := want.Keyspaces[k.Name]; !expected && !view.IsSuspended(k.Group) {
@@ -64,6 +61,14 @@ func (w *world) compare(m *member, c *client.Client, want released.State, from o
 		admitted, err := m.port.Admits(w.ctx(), caller)
 		must(w.T, err)
 		w.equal("certificate "+caller.Certificate+" is admitted", caller.Admitted, admitted)
+	}
+}
+
+func (w *world) compareKeyspaces(m *member, c *client.Client, want released.State, from origin) {
+	w.Helper()
+	for name, k := range want.Keyspaces {
+		w.compareContent(m, name, k.Content, from)
+		w.comparePolicy(c, name, k)
 	}
 }
 

@@ -39,18 +39,20 @@ type Content struct {
 // Port is a node's etcd port.
 type Port struct {
 	Addr string
+	// Site begins the names of the certificates of the node's cluster. It is SourceSite or empty.
+	Site string
 	// Dial opens the connections. If it is nil, TCP is used.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 }
 
 // Connect returns a connection to a keyspace, with the certificate in CertDir(certificate).
 func (p Port) Connect(certificate, keyspace string) (*grpc.ClientConn, error) {
-	dir := CertDir(certificate)
+	dir := CertDir(p.Site + certificate)
 	pair, err := tls.LoadX509KeyPair(filepath.Join(dir, "client.crt"), filepath.Join(dir, "client.key"))
 	if err != nil {
 		return nil, err
 	}
-	ca, err := os.ReadFile(filepath.Join(CertDir(CA), "ca.crt"))
+	ca, err := os.ReadFile(filepath.Join(CertDir(p.Site+CA), "ca.crt"))
 	if err != nil {
 		return nil, err
 	}

@@ -11,5 +11,8 @@
 //	certs                   the certificates and keys of that cluster, which protect nothing else
 //	expected.json           what the released program has answered, as an Expected
 //
+// The fixture of a standby has two sites of one node each, in node-1 and source-node-1. It has no
+// snapshot file, and its backup is encrypted to the key in backup.key.
+//
 // To look at one, run: tar -xOf testdata/0.3.tar.zst expected.json
 package released

@@ -11,11 +11,32 @@ const (
 	ExpectedFile = "expected.json"
 	SnapshotFile = "saved.snap"
 	BackupDir    = "backup"
+	// KeyFile has the private key of the backup, if that is encrypted.
+	KeyFile = "backup.key"
 )
 
-// BackupPlace is where the fixtures' clusters keep their backup. A catalog stores an absolute path,
-// and on Linux this one leads into the working directory, wherever a fixture is unpacked.
-const BackupPlace = "/proc/self/cwd/" + BackupDir
+// WorkingDir begins the paths that a cluster stores. They must be absolute, and on Linux this one
+// leads into the working directory, wherever a fixture is unpacked.
+const WorkingDir = "/proc/self/cwd/"
+
+// BackupPlace is where the fixtures' clusters keep their backup.
+const BackupPlace = WorkingDir + BackupDir
+
+// SourceSite begins the names of the data directory and certificates of a standby's source.
+const SourceSite = "source-"
+
+// SourceCluster is the name of that source's cluster.
+const SourceCluster = "source"
+
+// The keyspaces of a standby.
+const (
+	// Copied follows its source because the standby's declaration selects it.
+	Copied = "copied"
+	// Linked follows its source after `keyspace follow`.
+	Linked = "linked"
+	// Moved has taken over from its source, which is fenced.
+	Moved = "moved"
+)
 
 // NodeDir returns the data directory of a node, relative to the fixture.
 func NodeDir(id int) string { return fmt.Sprint("node-", id) }
@@ -38,12 +59,12 @@ type Expected struct {
 	Level int
 	// Ended is when the last node was killed.
 	Ended time.Time
-	// Peers has the addresses of the nodes 1 to 3.
+	// Peers has the addresses of the nodes 1 to 3, or of a standby and its source.
 	Peers []string
 	// NodeRevoked says that the certificate of node 3 is revoked.
 	NodeRevoked bool `json:",omitzero"`
 	// Saved is what the snapshot file and the backup hold. Final is what the directories hold,
-	// which have later writes.
+	// which have later writes. A standby's own directory holds Saved, and its source has the rest.
 	Saved, Final State
 }
 

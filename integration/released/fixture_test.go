@@ -153,12 +153,15 @@ type member struct {
 }
 
 // start runs node id on the directory dir, with the certificate of that name.
-func (w *world) start(id int, dir, certificate string) *member {
+func (w *world) start(id int, dir, certificate string, options ...func(*node.Config)) *member {
 	w.Helper()
 	listener, err := w.tcp.Listen("127.0.0.1:0")
 	must(w.T, err)
 	cfg := node.Config{Host: w.hostConfig(id, dir), EtcdListener: listener}
 	cfg.Host.TLSDir = released.CertDir(certificate)
+	for _, change := range options {
+		change(&cfg)
+	}
 	ctx := w.ctx()
 	p := probe.From(ctx)
 	p.ClientSocket = w.clientSocket
@@ -174,7 +177,7 @@ func (w *world) start(id int, dir, certificate string) *member {
 // dial returns a client of the native protocol, with the administrator's certificate.
 func (w *world) dial(m *member) *client.Client {
 	w.Helper()
-	source, err := pki.OpenClient(released.CertDir(released.Admin), m.Host.View().Identity.ClusterName)
+	source, err := pki.OpenClient(released.CertDir(m.port.Site+released.Admin), m.Host.View().Identity.ClusterName)
 	must(w.T, err)
 	c, err := client.Dial(w.ctx(), client.Config{
 		Endpoints: []string{m.peer},

@@ -74,8 +74,11 @@ func withoutResumed(s released.State) released.State {
 func (w *world) restore(from ...string) (*member, *client.Client) {
 	w.Helper()
 	dir, certificate := filepath.Join(w.TempDir(), "restored"), released.NodeDir(1)
-	_, err := clusterrestore.Run(w.ctx(), clusterrestore.Request{
+	keys, err := filepath.Glob(released.KeyFile)
+	must(w.T, err)
+	_, err = clusterrestore.Run(w.ctx(), clusterrestore.Request{
 		From:          from,
+		Backup:        backup.Source{IdentityFiles: keys},
 		WithoutBackup: from[0] != released.BackupDir,
 		Node: restore.Config{
 			Dir:    dir,

@@ -25,34 +25,46 @@ const (
 
 const nodes = 3
 
-// cluster is three processes of a released program. It uses only that program, also for the
+// cluster is some processes of a released program. It uses only that program, also for the
 // certificates and the commands.
 type cluster struct {
-	program           string
+	program string
+	// site begins the names of the cluster's folders, as in released.Port.
+	site              string
 	peers, etcd, http []string
 	running           [nodes]*testbed.Process
 	// held keeps the ports reserved.
 	held []io.Closer
 }
 
-func startCluster() *cluster {
-	c := &cluster{program: *program}
-	c.run("cert", "init", "--out", released.CertDir(released.CA))
+func startCluster(site string, size int) *cluster {
+	c := &cluster{program: *program, site: site}
+	c.run(c.withName("cert", "init", "--out", c.certDir(released.CA))...)
 	c.issue("client", released.Admin)
-	for id := 1; id <= nodes; id++ {
+	for id := 1; id <= size; id++ {
 		c.issueNode(released.NodeDir(id), id)
 		c.peers = append(c.peers, c.reserve("udp"))
 		c.etcd = append(c.etcd, c.reserve("tcp"))
 		c.http = append(c.http, c.reserve("tcp"))
 	}
-	for id := 1; id <= nodes; id++ {
+	for id := 1; id <= size; id++ {
 		c.start(id)
 	}
-	for id := 1; id <= nodes; id++ {
+	for id := 1; id <= size; id++ {
 		c.awaitReady(id)
 	}
 	return c
 }
+
+// withName adds the cluster's name to the arguments of a command, unless that is the default.
+func (c *cluster) withName(args ...string) []string {
+	if c.site == released.SourceSite {
+		return append(args, "--cluster", released.SourceCluster)
+	}
+	return args
+}
+
+func (c *cluster) certDir(name string) string { return released.CertDir(c.site + name) }
 
 func (c *cluster) reserve(network string) string {
 	addr, held, err := testbed.ReservePort(network)
@@ -62,7 +74,7 @@ func (c *cluster) reserve(network string) string {
 }
 
 func (c *cluster) issue(kind, name string, flags ...string) {
-	args := []string{"cert", kind, "--ca", released.CertDir(released.CA), "--out", released.CertDir(name)}
+	args := []string{"cert", kind, "--ca", c.certDir(released.CA), "--out", c.certDir(name)}
 	c.run(append(args, flags...)...)
 }
 
@@ -71,14 +83,18 @@ func (c *cluster) issueNode(name string, id int) {
 }
 
 func (c *cluster) start(id int) {
+	var founders []string
+	for i, peer := range c.peers {
+		founders = append(founders, fmt.Sprint(i+1, "=", peer))
+	}
 	args := []string{
 		"serve",
 		"--node-id", strconv.Itoa(id),
-		"--data", released.NodeDir(id),
-		"--tls-dir", released.CertDir(released.NodeDir(id)),
+		"--data", c.site + released.NodeDir(id),
+		"--tls-dir", c.certDir(released.NodeDir(id)),
 		"--listen", c.peers[id-1],
 		"--http", c.http[id-1],
-		"--initial-cluster", fmt.Sprintf("1=%s,2=%s,3=%s", c.peers[0], c.peers[1], c.peers[2]),
+		"--initial-cluster", strings.Join(founders, ","),
 		"--groups", "2",
 		"--election-timeout", "3s",
 		// This makes small log files, and snapshots that refer to the file of a keyspace of 16 KiB.
@@ -87,7 +103,7 @@ func (c *cluster) start(id int) {
 	if *release >= withKeyspaces {
 		args = append(args, "--etcd-listen", c.etcd[id-1], "--etcd-tls")
 	}
-	c.running[id-1] = get(testbed.StartProcess(c.program, logOf(id), args...))
+	c.running[id-1] = get(testbed.StartProcess(c.program, logOf(c.site, id), c.withName(args...)...))
 }
 
 func (c *cluster) awaitReady(id int) {
@@ -110,17 +126,19 @@ func (c *cluster) kill(ids ...int) {
 	}
 }
 
-func (c *cluster) port() released.Port { return released.Port{Addr: c.etcd[0]} }
+func (c *cluster) port() released.Port { return released.Port{Addr: c.etcd[0], Site: c.site} }
 
 func (c *cluster) run(args ...string) string {
 	return get(testbed.Output(testbed.Command(context.Background(), c.program, args...)))
 }
 
 // command runs a command at node 1, and returns its output, which is JSON.
-func (c *cluster) command(args ...string) string {
-	return c.run(append(args,
-		"--endpoints", c.peers[0], "--tls-dir", released.CertDir(released.Admin), "--timeout", time.Minute.String(),
-	)...)
+func (c *cluster) command(args ...string) string { return get(c.tryCommand(args...)) }
+
+func (c *cluster) tryCommand(args ...string) (string, error) {
+	return testbed.Output(testbed.Command(context.Background(), c.program, append(args,
+		"--endpoints", c.peers[0], "--tls-dir", c.certDir(released.Admin), "--timeout", time.Minute.String(),
+	)...))
 }
 
 // rows runs a command, and decodes each line of its output.

@@ -28,7 +28,7 @@ func recordEmbedder() (e released.Expected) {
 	var running []*testbed.Process
 	for id := 1; id <= nodes; id++ {
 		e.Peers = append(e.Peers, fmt.Sprint("127.0.0.1:", base+id))
-		running = append(running, get(testbed.StartProcess(*program, logOf(id),
+		running = append(running, get(testbed.StartProcess(*program, logOf("", id),
 			fmt.Sprint("-id=", id), fmt.Sprint("-port=", base), fmt.Sprint("-knows=", machineVersion), "-dir=.",
 		)))
 		ask(e.Peers[id-1], "livez") // The first node creates the CA.

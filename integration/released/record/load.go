@@ -39,8 +39,12 @@ type load struct {
 	resumed string
 }
 
+func newLoad(c *cluster) *load {
+	return &load{cluster: c, groups: map[string]uint64{}, conns: map[string]*grpc.ClientConn{}}
+}
+
 func recordCluster() (e released.Expected) {
-	l := &load{cluster: startCluster(), groups: map[string]uint64{}, conns: map[string]*grpc.ClientConn{}}
+	l := newLoad(startCluster("", nodes))
 	l.fillKV()
 	if *release >= withKeyspaces {
 		l.fillKeyspaces()
@@ -330,14 +334,21 @@ func (l *load) awaitBackup() {
 	if *release < withTenants {
 		return
 	}
-	type span struct {
-		Group uint64
-		To    int64 `json:"to_revision"`
-	}
 	var wanted []span
 	for name, group := range l.groups {
 		wanted = append(wanted, span{group, l.read(name).Revision})
 	}
+	l.awaitSpans(wanted)
+}
+
+// span is a line of `backup list`.
+type span struct {
+	Group uint64
+	To    int64 `json:"to_revision"`
+}
+
+// awaitSpans waits until the backup has the wanted revisions, and the catalog.
+func (l *load) awaitSpans(wanted []span) {
 	testbed.Sleep(context.Background(), catalogDelay)
 	until(func(context.Context) error {
 		spans := rows[span](l.cluster, "backup", "list")

@@ -3,6 +3,7 @@
 //
 //	record -release 8 -program OLD [-then NEWER] [-revoke-node] ARCHIVE
 //	record -release 8 -program OLD -embedder ARCHIVE
+//	record -release 10 -program OLD -standby ARCHIVE
 package main
 
 import (
@@ -24,6 +25,7 @@ var (
 	then       = flag.String("then", "", "that of a later release, which takes over halfway without finalizing")
 	revokeNode = flag.Bool("revoke-node", false, "revoke the certificate of node 3")
 	embedder   = flag.Bool("embedder", false, "the program is the release's integration/versions/program")
+	ofStandby  = flag.Bool("standby", false, "record a standby with an encrypted backup, and its source")
 )
 
 // patience bounds each wait, generously enough for a starved machine.
@@ -44,8 +46,11 @@ func main() {
 	must(os.Chdir(filepath.Join(work, "fixture")))
 
 	record := recordCluster
-	if *embedder {
+	switch {
+	case *embedder:
 		record = recordEmbedder
+	case *ofStandby:
+		record = recordStandby
 	}
 	expected := record()
 	expected.Level, expected.Ended = *release, time.Now().UTC()
@@ -72,4 +77,4 @@ func until(try func(context.Context) error) {
 }
 
 // logOf returns the path of a node's log, which is outside the fixture.
-func logOf(id int) string { return filepath.Join("..", released.NodeDir(id)+".log") }
+func logOf(site string, id int) string { return filepath.Join("..", site+released.NodeDir(id)+".log") }

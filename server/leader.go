@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"flotilla/internal/util/backoff"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
@@ -31,14 +32,14 @@ func (s *Server) withLeader(ctx context.Context, r redirectPolicy, attempt func(
 		// client, whose outcome would then be unknown.
 		wait = min(wait, time.Until(deadline)*3/4)
 	}
-	giveUpAt, delay := time.Now().Add(wait), minLeaderBackoff
+	giveUpAt := time.Now().Add(wait)
+	delays := backoff.New(minLeaderBackoff, maxLeaderBackoff)
 	for {
 		answer, err := attempt()
 		left := time.Until(giveUpAt)
-		if !leaderless(err, r) || left <= 0 || syncutil.Sleep(ctx, min(delay, left)) != nil {
+		if !leaderless(err, r) || left <= 0 || syncutil.Sleep(ctx, min(delays.Next(), left)) != nil {
 			return answer, err
 		}
-		delay = min(2*delay, maxLeaderBackoff)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"flotilla/internal/host/bootstrap"
+	"flotilla/internal/util/backoff"
 	"flotilla/internal/util/syncutil"
 )
 
@@ -47,11 +48,12 @@ const zoneElections = 10
 func (h *Host) registerZone() {
 	timeout := zoneElections * h.cfg.ElectionTimeout
 	began, warned := time.Now(), false
-	for backoff := h.cfg.Heartbeat; ; backoff = min(2*backoff, timeout) {
+	delays := backoff.New(h.cfg.Heartbeat, timeout)
+	for {
 		ctx, cancel := context.WithTimeout(h.ctx, timeout)
 		err := h.steward.RegisterZone(ctx, h.cfg.Zone)
 		cancel()
-		if err == nil || syncutil.Sleep(h.ctx, backoff) != nil {
+		if err == nil || syncutil.Sleep(h.ctx, delays.Next()) != nil {
 			return
 		}
 		if !warned && time.Since(began) > timeout {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"flotilla/internal/util/backoff"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
@@ -140,14 +141,15 @@ func (g *Group) TransferLeader(ctx context.Context, to NodeID) error {
 
 // awaitReplica blocks while this node is to have a replica of the group and has not created it yet.
 func (g *Group) awaitReplica(ctx context.Context) error {
-	for delay := time.Millisecond; !g.hasLocalReplica(); delay = min(2*delay, g.host.cfg.Heartbeat) {
+	delays := backoff.New(time.Millisecond, g.host.cfg.Heartbeat)
+	for !g.hasLocalReplica() {
 		if err := g.catchUpIfUnknown(ctx); err != nil {
 			return err
 		}
 		if entry, _ := g.host.View().FindGroup(g.id); !entry.Hosted(g.host.NodeID()) {
 			break
 		}
-		if err := g.sleep(ctx, delay, errors.New("the local replica has not been created yet")); err != nil {
+		if err := g.sleep(ctx, delays.Next(), errors.New("the local replica has not been created yet")); err != nil {
 			return err
 		}
 	}

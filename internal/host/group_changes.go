@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"flotilla/internal/host/feed"
+	"flotilla/internal/util/backoff"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
@@ -123,7 +124,8 @@ func (g *Group) nextBatch(ctx context.Context, after feed.Cursor, source NodeID)
 	request := changesRequest{After: after}
 	var paused time.Duration
 	warned := false
-	for delay := time.Millisecond; ; delay = min(2*delay, cfg.ElectionTimeout) {
+	delays := backoff.New(time.Millisecond, cfg.ElectionTimeout)
+	for {
 		batch, err := g.readAnyReplica(ctx, request, source)
 		if !wire.MayRetryLater(err) {
 			return batch, err
@@ -135,6 +137,7 @@ func (g *Group) nextBatch(ctx context.Context, after feed.Cursor, source NodeID)
 			warned = true
 			g.host.log.Warn("a reader of the change feed waits for a replica", "group", g.id, "error", err)
 		}
+		delay := delays.Next()
 		g.pauseReader(ctx, delay)
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)

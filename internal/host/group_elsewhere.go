@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/util/backoff"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
@@ -16,8 +17,11 @@ import (
 // leadership is changing hands, it starts over, for an election timeout at most. If there is no
 // other member, it returns the error of the local replica.
 func tryOtherMembers[T any](g *Group, ask func(NodeID) (T, error)) (T, error) {
-	for delay, waited := time.Millisecond, time.Duration(0); ; delay = min(2*delay, g.host.cfg.Heartbeat) {
+	delays := backoff.New(time.Millisecond, g.host.cfg.Heartbeat)
+	var waited time.Duration
+	for {
 		out, leaderChanging, err := askMembers(g, ask)
+		delay := delays.Next()
 		waited += delay
 		if !leaderChanging || waited > g.host.cfg.ElectionTimeout || syncutil.Sleep(g.host.ctx, delay) != nil {
 			return out, err

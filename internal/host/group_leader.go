@@ -7,12 +7,14 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/util/backoff"
 	"flotilla/raft/wire"
 )
 
 // WaitLeader blocks until the group has a leader, and returns it.
 func (g *Group) WaitLeader(ctx context.Context) (NodeID, error) {
-	for delay := time.Millisecond; ; delay = min(2*delay, g.host.cfg.Heartbeat) {
+	delays := backoff.New(time.Millisecond, g.host.cfg.Heartbeat)
+	for {
 		// A replica in service learns of the leader by itself. Only other nodes have to be polled.
 		g.awaitStatus(ctx, func() bool {
 			s, here := g.host.engine.GroupStatus(g.id)
@@ -27,7 +29,7 @@ func (g *Group) WaitLeader(ctx context.Context) (NodeID, error) {
 		// ends or the node stops.
 		err = g.confirmUnknown(ctx, err)
 		if wire.CodeOf(err) != wire.CodeUnknownGroup {
-			err = g.sleep(ctx, delay, err)
+			err = g.sleep(ctx, delays.Next(), err)
 		}
 		if err != nil {
 			return wire.NoNode, err

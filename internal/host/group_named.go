@@ -8,6 +8,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/host/steward"
+	"flotilla/internal/util/backoff"
 	"flotilla/quictransport/peerrpc"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -94,7 +95,8 @@ func (h *Host) isClosedHere(id GroupID) bool {
 func (h *Host) awaitOpenOrDeleted(ctx context.Context, id GroupID) error {
 	g := h.Group(id)
 	deadline := time.Now().Add(openElections * h.cfg.ElectionTimeout)
-	for delay := time.Millisecond; ; delay = min(2*delay, h.cfg.Heartbeat) {
+	delays := backoff.New(time.Millisecond, h.cfg.Heartbeat)
+	for {
 		err := g.CatchUp(ctx)
 		if err == nil || !g.inCatalog() {
 			return nil
@@ -104,7 +106,7 @@ func (h *Host) awaitOpenOrDeleted(ctx context.Context, id GroupID) error {
 		if time.Now().After(deadline) {
 			return &Error{Code: wire.CodeNoLeader, Group: id, Cause: cause}
 		}
-		if err := g.sleep(ctx, delay, cause); err != nil {
+		if err := g.sleep(ctx, delays.Next(), cause); err != nil {
 			return err
 		}
 	}

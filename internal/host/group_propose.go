@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"flotilla/internal/util/backoff"
 	"flotilla/internal/util/pipeline"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -47,13 +48,14 @@ func (g *Group) ProposeWait(ctx context.Context, data []byte) (Result, error) {
 // retryUntilDone calls try again while it is refused for a reason that may pass, until ctx ends or
 // the node stops.
 func retryUntilDone[T any](ctx context.Context, g *Group, try func() (T, error)) (T, error) {
-	for delay := time.Millisecond; ; delay = min(2*delay, g.host.cfg.Heartbeat) {
+	delays := backoff.New(time.Millisecond, g.host.cfg.Heartbeat)
+	for {
 		result, err := try()
 		if !wire.MayRetryLater(err) || g.host.Err() != nil {
 			return result, err
 		}
 		// sleep also returns an error if ctx ends. That case is handled below.
-		if ended := g.sleep(ctx, delay, err); wire.CodeOf(ended) == wire.CodeStopped {
+		if ended := g.sleep(ctx, delays.Next(), err); wire.CodeOf(ended) == wire.CodeStopped {
 			return result, ended
 		}
 		// Return a copy of the last refusal, with the end of ctx as a further cause.

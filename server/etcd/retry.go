@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/internal/util/backoff"
 	"flotilla/internal/util/syncutil"
 )
 
@@ -35,7 +36,8 @@ func retry[T any](c *call, timeout time.Duration, attempt func(context.Context) 
 		retryWindow = min(retryWindow, c.server.cfg.leaderWait())
 	}
 
-	for delay := time.Millisecond; ; delay = min(2*delay, maxRetryBackoff) {
+	delays := backoff.New(time.Millisecond, maxRetryBackoff)
+	for {
 		out, err := attempt(ctx)
 		if e, ok := errors.AsType[*flotilla.Error](err); !ok || e.Ambiguous() || !e.Retryable() {
 			return out, err
@@ -43,6 +45,7 @@ func retry[T any](c *call, timeout time.Duration, attempt func(context.Context) 
 		// Give up if the time is over, the server stops, or the call ends during the delay. Also
 		// give up if the node is stranded: its own replica does not serve, and other nodes refuse
 		// its requests, so the client is better off at another node.
+		delay := delays.Next()
 		if time.Since(began)+delay > retryWindow ||
 			c.server.ctx.Err() != nil ||
 			c.stranded() ||

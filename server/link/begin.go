@@ -13,6 +13,7 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/linkwire"
 	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/util/backoff"
 	"flotilla/internal/util/syncutil"
 	"flotilla/internal/util/textutil"
 	"flotilla/quictransport/peerrpc"
@@ -439,7 +440,8 @@ func (m *Manager) awaitCopy(
 		seen = m.tenantOf(name, old)
 	}
 	var problemSince time.Time // when a problem was first seen
-	for delay := 10 * time.Millisecond; syncutil.Sleep(ctx, delay) == nil; delay = min(2*delay, 200*time.Millisecond) {
+	delays := backoff.New(10*time.Millisecond, 200*time.Millisecond)
+	for syncutil.Sleep(ctx, delays.Next()) == nil {
 		view := m.host.View()
 		id, found := view.Keyspace(name)
 		if !found || seen.Check(view, name, id) != nil {

@@ -9,6 +9,7 @@ import (
 	"flotilla"
 	"flotilla/internal/format/linkwire"
 	"flotilla/internal/format/record"
+	"flotilla/internal/util/backoff"
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/peerrpc"
 	"flotilla/raft/voters"
@@ -128,7 +129,8 @@ func (s leaderService[Q, R]) callOnce(
 	g, _ := m.host.View().FindGroup(id)
 	search, cancel := context.WithTimeout(ctx, peerrpc.LeaderWait(&g.Members, m.host.Reached(), leaderTimeout))
 	defer cancel()
-	for delay := 2 * time.Millisecond; ; delay = min(2*delay, 100*time.Millisecond) {
+	delays := backoff.New(2*time.Millisecond, 100*time.Millisecond)
+	for {
 		leader, err := m.host.Group(id).WaitLeader(search)
 		if flotilla.CodeOf(err) == flotilla.CodeNoLeader && voters.OutOfReach(&g.Members, m.host.Reached()) {
 			return none, &flotilla.Error{Code: flotilla.CodeNoLeader, Group: id, Detail: tooFewVoters}
@@ -150,7 +152,7 @@ func (s leaderService[Q, R]) callOnce(
 		if err := m.checkRunnerExpected(search, id, s.evenIfPaused); err != nil {
 			return none, err
 		}
-		if syncutil.Sleep(search, delay) != nil {
+		if syncutil.Sleep(search, delays.Next()) != nil {
 			return none, &flotilla.Error{
 				Code:   flotilla.CodeNoLeader,
 				Group:  id,

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/util/backoff"
 	"flotilla/internal/util/syncutil"
 	"flotilla/server/link/source"
 )
@@ -197,7 +198,8 @@ func (r *runner) probe(ctx context.Context, member *source.Client) (int64, error
 // awaitSession waits until there is a verified session, and returns it. It fails immediately if the
 // link is not in a state in which it replays the source, or has a problem that prevents a session.
 func (r *runner) awaitSession(ctx context.Context) (*session, error) {
-	for delay := time.Millisecond; ; delay = min(2*delay, minReconnect) {
+	delays := backoff.New(time.Millisecond, minReconnect)
+	for {
 		if s := r.verified.Load(); s != nil && s.ctx.Err() == nil {
 			return s, nil
 		}
@@ -210,7 +212,7 @@ func (r *runner) awaitSession(ctx context.Context) (*session, error) {
 				return nil, &problem
 			}
 		}
-		if err := syncutil.Sleep(ctx, delay); err != nil {
+		if err := syncutil.Sleep(ctx, delays.Next()); err != nil {
 			return nil, r.withProblem(fmt.Errorf("wait for a connection to the source: %w", err))
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"flotilla/catalog/placement"
 	"flotilla/internal/host/bootstrap"
 	"flotilla/internal/sys/crashpoint"
+	"flotilla/internal/util/backoff"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )
@@ -305,7 +306,8 @@ func (s *Steward) proposeUntilDone(ctx context.Context, c catalog.Change) (r cat
 // retry repeats do while ImportRetries allows it, until ctx ends or the steward stops. It
 // returns the last error.
 func (s *Steward) retry(ctx context.Context, do func() error) error {
-	for pause := firstImportPause; ; pause = min(2*pause, ImportPause) {
+	delays := backoff.New(firstImportPause, ImportPause)
+	for {
 		err := do()
 		if !ImportRetries(err) {
 			return err
@@ -315,7 +317,7 @@ func (s *Steward) retry(ctx context.Context, do func() error) error {
 			return err
 		case <-s.stopped:
 			return err
-		case <-time.After(pause):
+		case <-time.After(delays.Next()):
 		}
 	}
 }

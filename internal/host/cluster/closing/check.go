@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"flotilla/internal/util/backoff"
 	"flotilla/quictransport/peerrpc"
 	"flotilla/raft/voters"
 	"flotilla/raft/wire"
@@ -34,13 +35,14 @@ func (c *Closer) Check(ctx context.Context, id wire.GroupID) error {
 	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
 	var failure closeFailure
-	for delay := time.Millisecond; ; delay = min(2*delay, c.Heartbeat) {
+	delays := backoff.New(time.Millisecond, c.Heartbeat)
+	for {
 		isClosable, stateless := c.askIfClosable(ctx, id)
 		if isClosable {
 			return nil
 		}
 		failure.stateless = failure.stateless || stateless
-		if !pauseBeforeRound(ctx, delay) {
+		if !pauseBeforeRound(ctx, delays.Next()) {
 			return failure.asError(id)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/util/backoff"
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/peerrpc"
 	"flotilla/raft/multiraft"
@@ -91,7 +92,8 @@ func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
 	var failure closeFailure
-	for delay := time.Millisecond; ; delay = min(2*delay, c.Heartbeat) {
+	delays := backoff.New(time.Millisecond, c.Heartbeat)
+	for {
 		round := c.askToClose(ctx, id)
 		failure.uncertain = failure.uncertain || round.uncertain
 		failure.stateless = failure.stateless || round.stateless
@@ -103,7 +105,7 @@ func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 			// catalog has dropped its entry.
 			return nil
 		}
-		if !pauseBeforeRound(ctx, delay) {
+		if !pauseBeforeRound(ctx, delays.Next()) {
 			return failure.asError(id)
 		}
 	}

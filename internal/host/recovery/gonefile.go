@@ -1,14 +1,13 @@
 package recovery
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io/fs"
 	"os"
 	"path/filepath"
 
+	"flotilla/internal/format/checksum"
 	"flotilla/internal/format/level"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/wire"
@@ -29,8 +28,6 @@ type goneRecord struct {
 	Generation wire.Generation
 	Nodes      []wire.NodeID
 }
-
-func checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
 
 // LoadGone returns the nodes that this node has shut out, from the file in its data directory dir.
 // It returns none if the file is missing, or was written for another generation.
@@ -82,9 +79,9 @@ func readList(path string, record any, format uint64) error {
 		return nil
 	case err != nil:
 		return err
-	case len(b) < crc32.Size ||
-		binary.BigEndian.Uint32(b) != checksum(b[crc32.Size:]) ||
-		codec.Unmarshal(b[crc32.Size:], record, format) != nil:
+	}
+	body, err := checksum.Castagnoli.Verify(b)
+	if err != nil || codec.Unmarshal(body, record, format) != nil {
 		return fmt.Errorf("%s is damaged: make sure that what `flotilla cluster recover` has given up is off, "+
 			"then remove the file", path)
 	}
@@ -94,5 +91,5 @@ func readList(path string, record any, format uint64) error {
 // writeList durably replaces the file at path by a checksum and record.
 func writeList(path string, record any, format uint64) error {
 	body := codec.Marshal(record, format)
-	return fileutil.WriteAtomic(path, append(binary.BigEndian.AppendUint32(nil, checksum(body)), body...))
+	return fileutil.WriteAtomic(path, checksum.Castagnoli.Prepend(body))
 }

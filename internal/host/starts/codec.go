@@ -1,13 +1,12 @@
 package starts
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"maps"
 	"slices"
 
+	"flotilla/internal/format/checksum"
 	"flotilla/internal/format/record"
 	"flotilla/raft/wire"
 )
@@ -17,8 +16,6 @@ const format = 1
 
 // ErrDamaged says that the bytes of a Record are not those that were written.
 var ErrDamaged = errors.New("the record of starts is damaged")
-
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // stored is a Record in the form in which it is written to its file. A Record lists the starts of
 // the process on one data directory. It serves to detect that the directory was replaced by an
@@ -48,18 +45,16 @@ func (r *Record) Encode() []byte {
 	for _, id := range slices.Sorted(maps.Keys(r.peers)) {
 		s.Peers = append(s.Peers, peerStart{id, r.peers[id]})
 	}
-	// Leave space at the front for the checksum of the rest.
-	b := codec.Append(make([]byte, crc32.Size), &s, format)
-	binary.BigEndian.PutUint32(b, crc32.Checksum(b[crc32.Size:], castagnoli))
-	return b
+	return checksum.Castagnoli.Prepend(codec.Marshal(&s, format))
 }
 
 // Decode reads what Encode returns. The error is ErrDamaged, or names a format of a later version.
 func Decode(b []byte) (Record, error) {
-	if len(b) < crc32.Size || binary.BigEndian.Uint32(b) != crc32.Checksum(b[crc32.Size:], castagnoli) {
+	body, err := checksum.Castagnoli.Verify(b)
+	if err != nil {
 		return Record{}, fmt.Errorf("%w: checksum differs", ErrDamaged)
 	}
-	in := wire.NewReader(b[crc32.Size:])
+	in := wire.NewReader(body)
 	fields := in.ArrayLen(len(b))
 	if found := in.Uint(); found != format && in.Err() == nil {
 		return Record{}, fmt.Errorf("the record of starts has format %d, this version reads %d", found, format)

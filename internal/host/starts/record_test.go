@@ -114,7 +114,7 @@ func TestFormat1(t *testing.T) {
 }
 
 func withChecksum(body []byte) []byte {
-	return append(binary.BigEndian.AppendUint32(nil, crc32.Checksum(body, castagnoli)), body...)
+	return append(binary.BigEndian.AppendUint32(nil, crc32.Checksum(body, crc32.MakeTable(crc32.Castagnoli))), body...)
 }
 
 func FuzzDecode(f *testing.F) {

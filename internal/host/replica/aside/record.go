@@ -1,12 +1,11 @@
 package aside
 
 import (
-	"encoding/binary"
-	"hash/crc32"
 	"os"
 	"path/filepath"
 	"time"
 
+	"flotilla/internal/format/checksum"
 	"flotilla/internal/format/level"
 	"flotilla/internal/format/record"
 	"flotilla/internal/sys/fileutil"
@@ -57,13 +56,11 @@ var codec = record.Codec{Limits: record.Limits{"text": 64}}
 // recordFormat returns the number of the file's format. It is written at every upgrade level.
 func recordFormat() uint64 { return level.MinServing.Format("aside") }
 
-func checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
-
 // writeRecord stores the record of a new folder, if the disk has space for it. Renames need none,
 // and a folder is of full use without its record.
 func writeRecord(folder string, why Reason) error {
 	body := codec.Marshal(&storedRecord{why, time.Now().Unix()}, recordFormat())
-	content := append(binary.BigEndian.AppendUint32(nil, checksum(body)), body...)
+	content := checksum.Castagnoli.Prepend(body)
 	if err := fileutil.WriteAtomic(filepath.Join(folder, recordFile), content); !fileutil.IsDiskFull(err) {
 		return err
 	}
@@ -72,11 +69,12 @@ func writeRecord(folder string, why Reason) error {
 
 func readRecord(folder string) Record {
 	b, err := os.ReadFile(filepath.Join(folder, recordFile))
-	if err != nil || len(b) < crc32.Size || binary.BigEndian.Uint32(b) != checksum(b[crc32.Size:]) {
+	if err != nil {
 		return Record{}
 	}
 	var stored storedRecord
-	if codec.Unmarshal(b[crc32.Size:], &stored, recordFormat()) != nil {
+	body, err := checksum.Castagnoli.Verify(b)
+	if err != nil || codec.Unmarshal(body, &stored, recordFormat()) != nil {
 		return Record{}
 	}
 	return Record{Why: stored.Why, At: time.Unix(stored.At, 0)}

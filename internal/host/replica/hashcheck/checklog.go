@@ -1,9 +1,7 @@
 package hashcheck
 
 import (
-	"encoding/binary"
 	"errors"
-	"hash/crc32"
 	"io/fs"
 	"maps"
 	"os"
@@ -11,6 +9,7 @@ import (
 	"slices"
 	"sync"
 
+	"flotilla/internal/format/checksum"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/wire"
 )
@@ -71,12 +70,14 @@ func openCheckLog(dir string, generation wire.Generation) (*checkLog, error) {
 		return l, nil
 	case err != nil:
 		return l, err
-	case len(b) < crc32.Size || binary.BigEndian.Uint32(b) != crc32.ChecksumIEEE(b[crc32.Size:]):
-		return l, errors.New("the checksum differs")
+	}
+	body, err := checksum.IEEE.Verify(b)
+	if err != nil {
+		return l, err
 	}
 
 	var file checkLogRecord
-	err = codec.Unmarshal(b[crc32.Size:], &file, checkLogFormat)
+	err = codec.Unmarshal(body, &file, checkLogFormat)
 	if err != nil || file.Generation != generation {
 		return l, err
 	}
@@ -158,10 +159,7 @@ func (l *checkLog) save(isHere func(wire.GroupID) bool) error {
 		}
 	}
 
-	// Leave space at the front for the checksum of the rest.
-	b := codec.Append(make([]byte, crc32.Size), &file, checkLogFormat)
-	binary.BigEndian.PutUint32(b, crc32.ChecksumIEEE(b[crc32.Size:]))
-	err := fileutil.WriteAtomic(l.path, b)
+	err := fileutil.WriteAtomic(l.path, checksum.IEEE.Prepend(codec.Marshal(&file, checkLogFormat)))
 	if err != nil {
 		l.mu.Lock()
 		defer l.mu.Unlock()

@@ -1,10 +1,8 @@
 package machinestate
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io/fs"
 	"log/slog"
 	"maps"
@@ -13,6 +11,7 @@ import (
 	"slices"
 	"sync"
 
+	"flotilla/internal/format/checksum"
 	"flotilla/internal/format/record"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/multiraft"
@@ -119,19 +118,17 @@ func encode(notes map[wire.GroupID]multiraft.RestoreNote, generation wire.Genera
 	for _, g := range slices.Sorted(maps.Keys(notes)) {
 		file.Notes = append(file.Notes, groupRestoreNote{g, notes[g]})
 	}
-	// Leave space at the front for the checksum of the rest.
-	b := restoresCodec.Append(make([]byte, crc32.Size), &file, restoresFormat)
-	binary.BigEndian.PutUint32(b, crc32.ChecksumIEEE(b[crc32.Size:]))
-	return b
+	return checksum.IEEE.Prepend(restoresCodec.Marshal(&file, restoresFormat))
 }
 
 // decode returns the notes in b, or none if they are of another generation.
 func decode(b []byte, generation wire.Generation) (map[wire.GroupID]multiraft.RestoreNote, error) {
-	if len(b) < crc32.Size || binary.BigEndian.Uint32(b) != crc32.ChecksumIEEE(b[crc32.Size:]) {
-		return nil, errors.New("the checksum differs")
+	body, err := checksum.IEEE.Verify(b)
+	if err != nil {
+		return nil, err
 	}
 	var file restoresRecord
-	if err := restoresCodec.Unmarshal(b[crc32.Size:], &file, restoresFormat); err != nil {
+	if err := restoresCodec.Unmarshal(body, &file, restoresFormat); err != nil {
 		return nil, fmt.Errorf("a later version has written them: %w", err)
 	}
 	if file.Generation != generation {

@@ -14,6 +14,8 @@ import (
 	"flotilla/internal/admin/part"
 	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/format/property"
+	"flotilla/internal/host/cluster/catalogsync"
+	"flotilla/internal/inside"
 	"flotilla/raft/wire"
 )
 
@@ -110,8 +112,7 @@ func reuseName(ctx context.Context, t *task, q ops.ReuseRequest) (ops.Reused, er
 }
 
 func checkName(ctx context.Context, t *task, q ops.NameRequest) (ops.None, error) {
-	// Settings is called only because it brings this node's catalog up to date.
-	if _, err := t.host().Admin().Settings(ctx); err != nil {
+	if err := inside.CatchUp(ctx, t.host().Host, catalogsync.BestEffort); err != nil {
 		return ops.None{}, err
 	}
 	return ops.None{}, t.host().Admin().CheckName(q.Keyspace, q.Provenance)

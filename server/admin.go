@@ -11,6 +11,7 @@ import (
 	"flotilla/epoch"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/tenant/settings"
+	"flotilla/internal/host/cluster/catalogsync"
 	"flotilla/internal/host/steward"
 	"flotilla/internal/inside"
 	"flotilla/raft/wire"
@@ -116,8 +117,8 @@ func deleteGroup(remove func(*steward.Admin, context.Context, wire.GroupID) erro
 	return func(ctx context.Context, host *flotilla.Host, a protocol.Admin) (wire.GroupID, string, error) {
 		id := a.Group
 		if _, known := host.View().FindGroup(id); !known {
-			// This node's catalog may be behind. An empty query of group 0 brings it up to date.
-			if _, err := host.Group(wire.MetadataGroup).Query(ctx, nil); err != nil {
+			// This node's catalog may be behind.
+			if err := inside.CatchUp(ctx, host, catalogsync.AnyReplica); err != nil {
 				return id, "", queryError(id, err)
 			}
 		}

@@ -44,7 +44,7 @@ func (t *task) export() (protocol.Reply, *wire.Error) {
 		// This id is no real group. It asks for a snapshot of group 0, the catalog, that succeeds
 		// even if group 0 has no leader. EvenAlone makes the node export the newest catalog that it
 		// can reach, or its own if it reaches no peer.
-		ctx = catalogsync.EvenAlone(ctx)
+		ctx = catalogsync.WithMode(ctx, catalogsync.EvenAlone)
 		t.group = wire.MetadataGroup
 	}
 

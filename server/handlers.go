@@ -6,8 +6,9 @@ import (
 
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
+	"flotilla/internal/host/cluster/catalogsync"
 	"flotilla/internal/host/steward"
-	"flotilla/raft/wire"
+	"flotilla/internal/inside"
 	"flotilla/server/keyspaces"
 )
 
@@ -137,8 +138,7 @@ var handlers = byRow(
 func showUpgrade(ctx context.Context, t *task, _ ops.None) (ops.Upgrade, error) {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout/2)
 	defer cancel()
-	// An empty query of group 0 brings this node's catalog up to date.
-	_, catchUpErr := t.host().Group(wire.MetadataGroup).Query(ctx, nil)
+	catchUpErr := inside.CatchUp(ctx, t.host().Host, catalogsync.AnyReplica)
 	u := t.host().Admin().UpgradeStatus()
 	reply := ops.Upgrade{
 		Level:         u.Level,

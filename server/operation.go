@@ -153,19 +153,19 @@ func (t *task) operate(ctx context.Context) (protocol.Reply, *wire.Error) {
 // 0 has no leader. The context then lets it use the newest catalog among the reachable nodes.
 func contextFor(ctx context.Context, op *ops.Op) context.Context {
 	if op.Retry == ops.Read {
-		return catalogsync.BestEffort(ctx)
+		return catalogsync.WithMode(ctx, catalogsync.BestEffort)
 	}
 	return ctx
 }
 
 // requireLevel refuses an operation that needs a higher upgrade level than the cluster has. Before
-// it refuses, it brings the node's catalog up to date (contact.CatchUp), because the operator may
+// it refuses, it brings the node's catalog up to date, because the operator may
 // just have raised the level through another node.
 func (s *Server) requireLevel(ctx context.Context, op *ops.Op) *wire.Error {
 	require := func() error { return s.view().Require(op.Level, "`flotilla "+op.Name+"`") }
 	err := require()
-	if err != nil && s.contact != nil {
-		err = s.contact.CatchUp(ctx)
+	if err != nil {
+		err = s.catchUp(ctx, catalogsync.Strict)
 		if err == nil {
 			err = require()
 		}

@@ -14,8 +14,8 @@ import (
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/part"
-	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/format/level"
+	"flotilla/internal/host/cluster/catalogsync"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
@@ -140,10 +140,10 @@ func TestANodeCatchesUpBeforeItRefusesALevel(t *testing.T) {
 		view := new(catalog.View)
 		s := &Server{
 			view: func() *catalog.View { return view },
-			contact: &certauth.Contact{CatchUp: func(context.Context) error {
+			catchUp: func(context.Context, catalogsync.Mode) error {
 				view.Upgraded, view.Finalized = true, c.cluster
 				return c.failure
-			}},
+			},
 		}
 		got := s.requireLevel(t.Context(), &ops.Op{Level: level.Top})
 		if (got == nil) != (c.want == 0) || got != nil && got.Code != c.want {

@@ -7,11 +7,12 @@ import (
 
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
+	"flotilla/internal/host/cluster/catalogsync"
+	"flotilla/internal/inside"
 )
 
 func listOrigins(ctx context.Context, t *task, q ops.OriginsRequest) (ops.Origins, error) {
-	// Settings is called only because it brings this node's catalog up to date.
-	if _, err := t.host().Admin().Settings(ctx); err != nil {
+	if err := inside.CatchUp(ctx, t.host().Host, catalogsync.BestEffort); err != nil {
 		return ops.Origins{}, err
 	}
 	view := t.host().View()

@@ -5,8 +5,10 @@ import (
 	"fmt"
 
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/host/cluster/catalogsync"
 	"flotilla/internal/host/recovery"
 	"flotilla/internal/host/steward"
+	"flotilla/internal/inside"
 	"flotilla/raft/wire"
 	"flotilla/server/internal/kvgroup"
 )
@@ -51,11 +53,9 @@ func (t *task) groupRecovery(place ops.BackupLocation) recovery.Groups {
 	return groups
 }
 
-// catchUp brings the local catalog up to date, by an empty linearizable query of group 0. It needs
-// a leader of group 0.
+// catchUp brings the local catalog up to date. It needs a leader of group 0.
 func (t *task) catchUp(ctx context.Context) error {
-	_, err := t.host().Group(wire.MetadataGroup).Query(ctx, nil)
-	return err
+	return inside.CatchUp(ctx, t.host().Host, catalogsync.AnyReplica)
 }
 
 func planRecovery(ctx context.Context, t *task, q ops.LostNodes) (ops.Recovery, error) {

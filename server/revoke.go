@@ -40,15 +40,11 @@ import (
 // confirming that the catalog is current, and the other closes the connections whose certificates
 // have been revoked.
 func (s *Server) watchAccess(host *flotilla.Host) {
-	s.view = host.View
+	s.view, s.catchUp = host.View, inside.Host(host).CatchUp
 	s.contact = &certauth.Contact{
 		Limit: s.cfg.CutOffAfter,
-		Relax: catalogsync.BestEffort,
 		CatchUp: func(ctx context.Context) error {
-			// The settings are read only for the side effect, which is that this node's own catalog
-			// catches up. Group.Query would not do, because another node may answer it.
-			_, err := host.Admin().Settings(ctx)
-			return err
+			return inside.CatchUp(ctx, host, catalogsync.ModeForCutOff(s.cfg.CutOffAfter))
 		},
 	}
 	// A node is provisional if it has started without a leader of group 0, and has not heard from
@@ -228,7 +224,7 @@ func listRevocations(ctx context.Context, t *task) (protocol.Reply, *wire.Error)
 // listRevokedNames returns the next part of the catalog's list of revoked names, after the name
 // q.After. More tells the client to ask again.
 func listRevokedNames(ctx context.Context, t *task, q ops.RevokedNamesRequest) (ops.RevokedNames, error) {
-	if err := t.conn.server.contact.CatchUp(ctx); err != nil {
+	if err := inside.CatchUp(ctx, t.host().Host, catalogsync.BestEffort); err != nil {
 		return ops.RevokedNames{}, err
 	}
 	// The names are stored in pages. Begin with the page of q.After, and take pages until they fill
@@ -249,7 +245,7 @@ func listRevokedNames(ctx context.Context, t *task, q ops.RevokedNamesRequest) (
 // that their catalog is as new. Strict makes it fail if group 0 has no leader. Without a leader,
 // the newest change may be known only to nodes that are out of reach.
 func confirmCatalog(ctx context.Context, t *task, _ ops.None) (ops.Confirmation, error) {
-	if err := t.conn.server.contact.CatchUp(catalogsync.Strict(ctx)); err != nil {
+	if err := inside.CatchUp(ctx, t.host().Host, catalogsync.Strict); err != nil {
 		return ops.Confirmation{}, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)

@@ -17,6 +17,7 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/status/diagnose"
 	"flotilla/internal/admin/tenant/certauth"
+	"flotilla/internal/host/cluster/catalogsync"
 	"flotilla/internal/inside"
 	"flotilla/internal/util/fair"
 	"flotilla/internal/util/guard"
@@ -127,6 +128,8 @@ type Server struct {
 	// is nil.
 	view    func() *catalog.View
 	contact *certauth.Contact
+	// catchUp brings the catalog up to date.
+	catchUp func(context.Context, catalogsync.Mode) error
 	// bundle answers requests for a debug bundle. It is nil unless New has made the Server.
 	bundle *bundle.Source
 
@@ -189,6 +192,7 @@ func newServer(host Host, cfg Config, l limits) *Server {
 		}, func() float64 { return float64(cfg.Audit.Lost()) }))
 	}
 
+	s.catchUp = func(context.Context, catalogsync.Mode) error { return nil }
 	empty := &catalog.View{}
 	s.view = func() *catalog.View { return empty }
 	// Only a real flotilla node has a catalog. watchAccess points s.view to it, and sets s.contact.

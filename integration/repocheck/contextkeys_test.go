@@ -26,7 +26,7 @@ var contextKeys = map[string]string{
 	"server/backup/internal/storage startKey": "is a hint for a listing, whose caller skips keys itself",
 
 	// Without this one, the node is stricter.
-	"internal/host/cluster/catalogsync bestEffortKey": "lets a read go on while group 0 has no leader, which a change needs anyway",
+	"internal/host/cluster/catalogsync modeKey": "lets a read through the library's API go on while group 0 has no leader",
 
 	// These cross a library or a released interface that takes no argument. The code that makes
 	// the context hands it over itself, so no caller can put another in its place.

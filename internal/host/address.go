@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"flotilla/internal/host/bootstrap"
+	"flotilla/internal/host/cluster/catalogsync"
 	"flotilla/internal/util/backoff"
 	"flotilla/internal/util/syncutil"
 )
@@ -25,7 +26,7 @@ func (h *Host) checkAddress() {
 
 	ctx, cancel := context.WithTimeout(h.ctx, h.cfg.ElectionTimeout)
 	defer cancel()
-	_ = h.meta.CatchUp(ctx) // if it fails, the catalog here is the best information available
+	_ = h.CatchUp(ctx, catalogsync.Strict) // if it fails, the catalog here is the best there is
 	self, _ = h.View().Topology.Find(h.NodeID())
 	if h.ctx.Err() == nil && bootstrap.Elsewhere(h.cfg.Listen, h.dir.AddrChange.Addr(self)) {
 		h.log.Warn(

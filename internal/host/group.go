@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"flotilla/internal/host/cluster/catalogsync"
 	"flotilla/internal/util/backoff"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -180,7 +181,7 @@ func (g *Group) catchUpIfUnknown(ctx context.Context) error {
 	if _, found := g.host.View().FindGroup(g.id); found {
 		return nil
 	}
-	if err := g.host.meta.CatchUp(ctx); err != nil {
+	if err := g.host.CatchUp(ctx, catalogsync.ModeOf(ctx)); err != nil {
 		return &Error{
 			Code:   wire.CodeOf(err),
 			Group:  g.id,

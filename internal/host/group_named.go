@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/host/cluster/catalogsync"
 	"flotilla/internal/host/steward"
 	"flotilla/internal/util/backoff"
 	"flotilla/quictransport/peerrpc"
@@ -38,7 +39,7 @@ func (h *Host) NamedGroup(ctx context.Context, name string) (*Group, error) {
 	if catalog.CheckGroupName(name) != nil {
 		return nil, steward.NoGroup(name)
 	}
-	if err := h.meta.CatchUp(ctx); err != nil {
+	if err := h.CatchUp(ctx, catalogsync.ModeOf(ctx)); err != nil {
 		return nil, err
 	}
 	id, found := h.findNamed(name)

@@ -139,8 +139,8 @@ func (g *Group) exportReplica(ctx context.Context, w io.Writer) (snapshotstream.
 // A best-effort export of group 0 must work without a leader. If ctx asks for that, the node only
 // catches up with the newest catalog that it can reach.
 func (g *Group) catchUpForExport(ctx context.Context) error {
-	if g.id == wire.MetadataGroup && catalogsync.IsBestEffort(ctx) {
-		return g.host.meta.CatchUp(ctx)
+	if mode := catalogsync.ModeOf(ctx); g.id == wire.MetadataGroup && mode.ToleratesNoLeader() {
+		return g.host.CatchUp(ctx, mode)
 	}
 	_, err := g.host.engine.Barrier(ctx, g.id)
 	return err

@@ -9,6 +9,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
 	"flotilla/internal/host/bootstrap"
+	"flotilla/internal/host/cluster/catalogsync"
 	"flotilla/internal/host/machines"
 	"flotilla/internal/host/nodelog"
 	"flotilla/raft/multiraft"
@@ -110,8 +111,8 @@ func (m *metadata) onChange(before *catalog.View) {
 	}
 }
 
-// Query implements StateMachine. It returns nothing. A caller uses it to wait until the catalog
-// here is current, and then reads Host.View.
+// Query implements StateMachine. It returns nothing. It exists for Host.CatchUp, which
+// needs only the wait of a linearizable query.
 func (m *metadata) Query([]byte) ([]byte, error) { return nil, nil }
 
 // dialPeers gives the transport the current peers and their addresses. It also bans the nodes that
@@ -148,12 +149,21 @@ func (m *metadata) wantsVoter(g GroupID, id NodeID) bool {
 // View returns the catalog as this node has applied it.
 func (m *metadata) View() *catalog.View { return m.host.View() }
 
-// CatchUp implements steward.Meta. It makes an empty linearizable query, which returns once the
-// catalog here is current. It fails if group 0 has no leader, unless ctx comes from
-// catalogsync.BestEffort, by which a caller accepts a catalog that may be out of date.
+// CatchUp waits until this node's catalog is as current as mode requires. The caller then reads
+// Host.View.
+func (h *Host) CatchUp(ctx context.Context, mode catalogsync.Mode) error {
+	if mode == catalogsync.AnyReplica {
+		_, err := h.Group(wire.MetadataGroup).Query(ctx, nil)
+		return err
+	}
+	_, err := h.engine.Query(ctx, wire.MetadataGroup, nil)
+	return h.catalogSync.TolerateNoLeader(ctx, mode, err)
+}
+
+// CatchUp implements steward.Meta. The steward serves the library's API, so it catches up in the
+// mode of the caller's request.
 func (m *metadata) CatchUp(ctx context.Context) error {
-	_, err := m.host.engine.Query(ctx, wire.MetadataGroup, nil)
-	return m.host.catalogSync.TolerateNoLeader(ctx, err)
+	return m.host.CatchUp(ctx, catalogsync.ModeOf(ctx))
 }
 
 // SubmitHere implements steward.Meta. It queues a command for group 0 without blocking, and returns

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"flotilla/internal/host/cluster/catalogsync"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/voters"
@@ -29,7 +30,7 @@ func (h *Host) awaitAcceptance() {
 	}
 	for !h.isAccepted() {
 		ctx, cancel := context.WithTimeout(h.ctx, leaderlessElections*h.cfg.ElectionTimeout)
-		_, err := h.engine.Query(ctx, wire.MetadataGroup, nil)
+		err := h.CatchUp(ctx, catalogsync.Strict)
 		cancel()
 		if err == nil && h.meta.generation(h.NodeID()) == h.dir.Identity.Generation {
 			break

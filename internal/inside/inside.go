@@ -3,8 +3,11 @@
 package inside
 
 import (
+	"context"
+
 	"flotilla"
 	"flotilla/internal/host"
+	"flotilla/internal/host/cluster/catalogsync"
 	"flotilla/internal/host/steward"
 )
 
@@ -16,6 +19,11 @@ func Group(g *flotilla.Group) *host.Group { return (*host.Group)(g) }
 
 // Admin returns the implementation of h.Admin().
 func Admin(h *flotilla.Host) *steward.Admin { return Host(h).Admin() }
+
+// CatchUp waits until the catalog of h is as current as mode requires.
+func CatchUp(ctx context.Context, h *flotilla.Host, mode catalogsync.Mode) error {
+	return Host(h).CatchUp(ctx, mode)
+}
 
 // Unheld returns a handle on g whose requests do not wait while the group is held. It is for the
 // backup and for exports. What it commits may be lost.

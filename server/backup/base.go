@@ -306,7 +306,7 @@ func (s *Shipper) saveCatalog(t *target, view *catalog.View) {
 func (s *Shipper) uploadCatalog(ctx context.Context, t *target, view *catalog.View) error {
 	if !s.leads(wire.MetadataGroup) {
 		// If group 0 has no leader, save the newest reachable catalog rather than fail.
-		ctx = catalogsync.BestEffort(ctx)
+		ctx = catalogsync.WithMode(ctx, catalogsync.BestEffort)
 	}
 	key, err := s.saveGroup(ctx, t, wire.MetadataGroup)
 	if err != nil {

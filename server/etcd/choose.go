@@ -382,7 +382,7 @@ func (c *call) lookUp(name string, bestEffort bool) (*keyspace, error) {
 
 	g, err := retry(c, s.cfg.requestTimeout(), func(ctx context.Context) (*flotilla.Group, error) {
 		if bestEffort {
-			ctx = catalogsync.BestEffort(ctx)
+			ctx = catalogsync.WithMode(ctx, catalogsync.BestEffort)
 		}
 		return s.host.Keyspace(ctx, name)
 	})

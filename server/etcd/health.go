@@ -14,6 +14,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/host/cluster/catalogsync"
+	"flotilla/internal/inside"
 	"flotilla/internal/util/ticks"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/multiraft"
@@ -206,7 +208,7 @@ func (s *Server) reachesMajority(ctx context.Context) bool {
 	if meta, _ := s.host.Replica(wire.MetadataGroup); meta.Leader != wire.NoNode {
 		ctx, cancel := context.WithTimeout(ctx, 3*s.cfg.ElectionTimeout)
 		defer cancel()
-		if _, err := s.host.Group(wire.MetadataGroup).Query(ctx, nil); err == nil {
+		if inside.CatchUp(ctx, s.host, catalogsync.AnyReplica) == nil {
 			return true
 		}
 	}

@@ -201,19 +201,15 @@ func (s *Server) connectToNode() {
 	s.listener.maxAnonymous = min(s.listener.maxAnonymous, connections)
 	s.unassigned.all.limit, s.unassigned.byOrigin = calls, map[netip.Prefix]*gauge{}
 	s.listener.view = s.host.View
-	// Looking up any keyspace brings the node's catalog up to date. The result does not matter.
 	s.listener.catchUp = func(ctx context.Context) {
-		_, _ = inside.Admin(s.host).FindKeyspace(ctx, DefaultKeyspace)
+		// If this fails, the handshake uses the catalog as it is.
+		_ = inside.CatchUp(ctx, s.host, catalogsync.Strict)
 	}
 	s.contact = &certauth.Contact{
 		Limit:  s.cfg.CutOffAfter,
 		OnLoss: s.endDenied,
-		Relax:  catalogsync.BestEffort,
 		CatchUp: func(ctx context.Context) error {
-			// Reading the settings brings this node's own catalog up to date. Group.Query would not
-			// do, because another node may answer it.
-			_, err := s.host.Admin().Settings(ctx)
-			return err
+			return inside.CatchUp(ctx, s.host, catalogsync.ModeForCutOff(s.cfg.CutOffAfter))
 		},
 	}
 }

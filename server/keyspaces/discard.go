@@ -44,8 +44,7 @@ func (lc *Lifecycle) DiscardUploaded(ctx context.Context, id wire.GroupID) error
 // findDiscardable returns the current row of group id, which has no name if the group is deleted.
 // It fails if the keyspace is kept.
 func (lc *Lifecycle) findDiscardable(ctx context.Context, id wire.GroupID) (catalog.Group, error) {
-	// Settings is called only because it brings this node's catalog up to date.
-	if _, err := lc.admin.Settings(ctx); err != nil {
+	if err := lc.admin.CatchUp(ctx); err != nil {
 		return catalog.Group{}, err
 	}
 	g, _ := lc.admin.View().FindGroup(id)

@@ -95,7 +95,7 @@ func (lc *Lifecycle) serveResume(ctx context.Context, _ flotilla.NodeID, q resum
 		return none, &wire.Error{Code: wire.CodeNotLeader, Group: id}
 	}
 	// The caller may know a later catalog than this node.
-	if _, err := lc.admin.Settings(ctx); err != nil {
+	if err := lc.admin.CatchUp(ctx); err != nil {
 		return none, err
 	}
 

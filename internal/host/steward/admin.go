@@ -46,7 +46,7 @@ func (a *Admin) WithSeen(seen ops.Seen) *Admin { return &Admin{s: a.s, seen: see
 // View returns this node's catalog.
 func (a *Admin) View() *catalog.View { return a.s.cfg.Meta.View() }
 
-// CatchUp returns once this node's catalog contains all that was committed before the call.
+// CatchUp brings this node's catalog up to date, as Meta.CatchUp does.
 func (a *Admin) CatchUp(ctx context.Context) error { return a.s.cfg.Meta.CatchUp(ctx) }
 
 // Admin returns an Admin for the cluster of s.

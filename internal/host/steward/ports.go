@@ -79,7 +79,8 @@ type Replica struct {
 // by Steward.Vet before it is proposed.
 type Meta interface {
 	bootstrap.Meta
-	// CatchUp returns once this node has applied all that was committed before the call.
+	// CatchUp returns once this node has applied all that was committed before the call. A request
+	// that only reads may have asked for less (catalogsync.WithMode).
 	CatchUp(ctx context.Context) error
 	// SubmitHere queues a command for group 0's log without blocking, and never forwards it to
 	// another node. The returned function waits for the outcome, and fails if this node does

@@ -23,6 +23,7 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/format/property"
+	"flotilla/internal/host/cluster/catalogsync"
 	"flotilla/internal/host/steward"
 	"flotilla/internal/inside"
 	"flotilla/raft/wire"
@@ -57,8 +58,7 @@ type dryRun struct {
 // is set, the page has the existing keyspaces whose names sort after q.After, instead of the
 // declared ones.
 func Describe(ctx context.Context, host *flotilla.Host, q ops.Declaration) (ops.Description, error) {
-	// Reading the settings brings this node's catalog up to date with group 0.
-	if _, err := host.Admin().Settings(ctx); err != nil {
+	if err := inside.CatchUp(ctx, host, catalogsync.ModeOf(ctx)); err != nil {
 		return ops.Description{}, err
 	}
 	r := dryRun{admin: inside.Admin(host), now: host.View()}

@@ -11,6 +11,8 @@ import (
 	"flotilla/internal/admin/part"
 	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/format/property"
+	"flotilla/internal/host/cluster/catalogsync"
+	"flotilla/internal/inside"
 	"flotilla/raft/wire"
 )
 
@@ -38,8 +40,7 @@ func Past(
 			return pasts, &wire.Error{Code: wire.CodeBadRequest, Detail: err.Error()}
 		}
 	}
-	// called only so that this node's catalog is up to date
-	if _, err := host.Admin().Settings(ctx); err != nil {
+	if err := inside.CatchUp(ctx, host, catalogsync.BestEffort); err != nil {
 		return pasts, err
 	}
 	if backup != nil {

@@ -13,6 +13,7 @@ import (
 	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/admin/tenant/settings"
 	"flotilla/internal/format/level"
+	"flotilla/internal/host/cluster/catalogsync"
 	"flotilla/internal/inside"
 	"flotilla/raft/wire"
 )
@@ -28,9 +29,7 @@ import (
 // Site fails without a quorum of group 0, because an outdated catalog could make the standby undo a
 // revocation or a suspension.
 func Site(ctx context.Context, host *flotilla.Host, port ops.Port, known []byte) (*ops.Site, error) {
-	// Read the settings only for the side effect: the read needs a quorum, and brings this node's
-	// catalog up to date.
-	if _, err := host.Admin().Settings(ctx); err != nil {
+	if err := inside.CatchUp(ctx, host, catalogsync.ModeOf(ctx)); err != nil {
 		return nil, err
 	}
 	v := host.View()

@@ -48,8 +48,7 @@ func (k *Keeper) Part() part.Part {
 // Show carries out ops.ShowStandby. It returns the plan for the stored declaration. With q.Cached,
 // it returns the loop's last plan, which is available even if the source is lost.
 func (k *Keeper) Show(ctx context.Context, q ops.StandbyRequest) (ops.StandbyPlan, error) {
-	// Read the settings only to bring the local catalog up to date.
-	if _, err := k.local.Settings(ctx); err != nil {
+	if err := k.local.CatchUp(ctx); err != nil {
 		return ops.StandbyPlan{}, err
 	}
 	if q.Cached {

@@ -26,8 +26,7 @@ func (r *reader) reportErased(ctx context.Context) error {
 		return err
 	}
 
-	// Settings is called only because it brings this node's catalog up to date.
-	if _, err := r.local.Settings(ctx); err != nil {
+	if err := r.local.CatchUp(ctx); err != nil {
 		return err
 	}
 	orphans.Tenants = erasedAmong(r.host.View(), orphans.Tenants, r.there.HistoryHash)

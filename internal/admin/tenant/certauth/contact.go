@@ -37,13 +37,8 @@ type Contact struct {
 	// Limit is how long the node serves without a confirmation. A negative value means forever.
 	// Zero means DefaultLimit.
 	Limit time.Duration
-	// CatchUp returns nil once the node's catalog has all changes that were acknowledged before the
-	// call.
+	// CatchUp returns nil once the node has confirmed that its catalog is current.
 	CatchUp func(context.Context) error
-	// Relax, if set, returns a context under which CatchUp also succeeds without a leader of group
-	// 0, by catching up with the peers that it can reach. Relax is used only if Limit is zero, so a
-	// Limit that the operator has set is enforced strictly.
-	Relax func(context.Context) context.Context
 	// Provisional, if set, reports whether the node has started without a leader of group 0, and
 	// has not heard from one since. If Limit is positive, such a node must not serve. Otherwise
 	// each restart would let it serve for another Limit.
@@ -83,9 +78,6 @@ func (c *Contact) Run(ctx context.Context) {
 	limit := c.limit()
 	if limit < 0 {
 		return
-	}
-	if c.Limit == 0 && c.Relax != nil {
-		ctx = c.Relax(ctx)
 	}
 
 	timer := time.AfterFunc(limit, func() {

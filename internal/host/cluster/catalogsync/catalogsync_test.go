@@ -58,14 +58,14 @@ func TestOnlyANodeInSyncWithAPeerServesWithoutALeader(t *testing.T) {
 		"the peer cannot send": {peer: report{Applied: 11}, tolerated: true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			r, ctx := newSyncer(engine{disk: c.disk}), BestEffort(context.Background())
+			r, ctx, mode := newSyncer(engine{disk: c.disk}), context.Background(), BestEffort
 			if c.strict {
-				ctx = Strict(ctx)
+				mode = Strict
 			}
 			first, _ := r.handleReport(ctx, 2, c.peer)
 			second, _ := r.handleReport(ctx, 3, c.peer)
 			time.Sleep(c.age)
-			err := r.TolerateNoLeader(ctx, &wire.Error{Code: wire.CodeNoLeader})
+			err := r.TolerateNoLeader(ctx, mode, &wire.Error{Code: wire.CodeNoLeader})
 			if (err == nil) != c.tolerated || first.Wants != c.wants || second.Wants {
 				t.Errorf("%s: the replies are %+v and %+v, and a read gets %v", name, first, second, err)
 			}

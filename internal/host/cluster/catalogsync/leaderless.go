@@ -13,8 +13,8 @@ import (
 // that it can get is the newest catalog among its peers. So the nodes report to each other how much
 // of group 0 they have applied, and a node that is behind gets a snapshot of the catalog from a
 // peer. A peer "offers" its catalog if it is able to send such a snapshot. Two things wait until no
-// peer offers a newer one: the start of a node (AwaitLeaderless), and work that is marked with
-// BestEffort (TolerateNoLeader).
+// peer offers a newer one: the start of a node (AwaitLeaderless), and a catch-up that
+// tolerates the lack of a leader (TolerateNoLeader).
 
 // awaitLeaderElections is for how many election timeouts a starting node waits for a leader of
 // group 0 before it goes on without one. That is enough for an election, and for the reports of all
@@ -74,47 +74,19 @@ func (s *Syncer) AwaitLeaderless(ctx context.Context, alone bool) error {
 	return nil
 }
 
-type bestEffortKey struct{}
-
-// effort is the value that a context has under bestEffortKey. evenAlone is set by EvenAlone.
-type effort struct{ evenAlone bool }
-
-// BestEffort marks the context of work that uses the cluster but does not change its catalog. While
-// group 0 has no leader, such work relies on the newest reachable catalog, and does not fail. That
-// catalog may lack a change that was made on the other side of a network partition, so it must not
-// be used to decide a change.
-func BestEffort(ctx context.Context) context.Context {
-	return context.WithValue(ctx, bestEffortKey{}, effort{})
-}
-
-// EvenAlone is like BestEffort, but also lets a node that reaches no peer rely on its own catalog.
-// It is for the recovery from a disaster. Under plain BestEffort such a node refuses, so that the
-// client asks another node.
-func EvenAlone(ctx context.Context) context.Context {
-	return context.WithValue(ctx, bestEffortKey{}, effort{evenAlone: true})
-}
-
-// IsBestEffort reports whether ctx comes from BestEffort or EvenAlone.
-func IsBestEffort(ctx context.Context) bool { return ctx.Value(bestEffortKey{}) != nil }
-
-// Strict undoes BestEffort.
-func Strict(ctx context.Context) context.Context {
-	return context.WithValue(ctx, bestEffortKey{}, nil)
-}
-
 // TolerateNoLeader filters err, the result of a linearizable read of group 0. It returns nil in
 // place of CodeNoLeader if all of these hold:
 //
-//   - ctx comes from BestEffort.
-//   - This node has a recent report from a peer, or ctx comes from EvenAlone.
+//   - The mode is BestEffort or EvenAlone.
+//   - This node has a recent report from a peer, or the mode is EvenAlone.
 //   - Its catalog has caught up with those that its peers offer. TolerateNoLeader waits a while
 //     for that.
-func (s *Syncer) TolerateNoLeader(ctx context.Context, err error) error {
-	if wire.CodeOf(err) != wire.CodeNoLeader || !IsBestEffort(ctx) {
+func (s *Syncer) TolerateNoLeader(ctx context.Context, mode Mode, err error) error {
+	if wire.CodeOf(err) != wire.CodeNoLeader || !mode.ToleratesNoLeader() {
 		return err
 	}
 	peers := s.peerSummary()
-	if !peers.hasPeers && !ctx.Value(bestEffortKey{}).(effort).evenAlone {
+	if !peers.hasPeers && mode != EvenAlone {
 		return err
 	}
 	// A node waits awaitSnapshotElections for one peer's snapshot, and then asks another peer.

@@ -27,10 +27,8 @@ type adminFunc func(context.Context, *flotilla.Host, protocol.Admin) (wire.Group
 // which do carries out. A request for it takes these steps:
 //
 //  1. The server calls the entry's serve, which is the function administer.
-//  2. administer calls Host.Administer. Host is the interface through which the server reaches its
-//     node, and has several implementations.
-//  3. For a flotilla node that method is node.Administer. It looks the entry up again, by the
-//     operation's number, and calls do.
+//  2. administer calls Host.Administer. Tests inject refusals there.
+//  3. node.Administer looks the entry up again, by the operation's number, and calls do.
 func onNode(op *ops.Op, do adminFunc) handler {
 	return handler{op: op, serve: administer, administer: do}
 }

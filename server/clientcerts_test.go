@@ -15,7 +15,7 @@ import (
 
 func TestHTTPMovesAClientAndWarnsIfItComesBackWithTheSameCertificate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := Over(&fakeHost{}, Config{})
+		s := serverOver(&fakeHost{}, Config{})
 		defer s.Close(t.Context())
 		ca := must[*pki.Authority](t)(pki.CreateCA("test"))
 		leaf := must[*pki.Bundle](t)(ca.IssueClient("test", 32*time.Hour)).Certificate

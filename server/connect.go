@@ -20,7 +20,7 @@ func howToConnect(ctx context.Context, t *task, q ops.ConnectRequest) (ops.Instr
 	}
 	s := t.conn.server
 	lines, err := s.instructions(ctx, q)
-	lines.EtcdURLs = etcdURLs(s.host.(node).host)
+	lines.EtcdURLs = etcdURLs(s.node.host)
 	return lines, err
 }
 
@@ -65,7 +65,7 @@ var noSuchKeyspace = protocol.Problem{
 // asks itself first. If it has no etcd port, it asks the nodes that have one, and returns the first
 // answer that is no error.
 func (s *Server) instructions(ctx context.Context, q ops.ConnectRequest) (ops.Instructions, error) {
-	host := s.host.(node).host // A server with keyspaces comes from Open, so its host is a node.
+	host := s.node.host
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	lines, err := ops.ConnectService.Call(ctx, host, host.NodeID(), q)

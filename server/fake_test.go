@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -16,10 +17,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/quic-go/quic-go"
 
+	"flotilla/catalog"
 	"flotilla/catalog/placement"
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/epoch"
+	"flotilla/internal/host/cluster/catalogsync"
 	"flotilla/internal/testutil/leak"
 	"flotilla/kv"
 	"flotilla/quictransport/pki"
@@ -213,6 +216,16 @@ func (h *fakeHost) Serving() error {
 	return nil
 }
 
+func (h *fakeHost) checkTakesRequests() error { return h.Serving() }
+
+func (h *fakeHost) recoversBelowMinLevel() bool { return false }
+
+func (h *fakeHost) report() *protocol.Status { return h.Status() }
+
+func (h *fakeHost) fetchReports(context.Context, []wire.NodeID, []string) ([]client.Report, error) {
+	return nil, errors.ErrUnsupported
+}
+
 func (h *fakeHost) Epoch() uint64 { return 7 }
 
 func (h *fakeHost) Health() Health {
@@ -290,6 +303,20 @@ func (h *fakeHost) Routes() *protocol.Routes {
 	return r
 }
 
+// serverOver returns a Server in front of a fake host. Its catalog is empty.
+func serverOver(host frontedHost, cfg Config) *Server {
+	return limitedServerOver(host, cfg, defaultLimits())
+}
+
+func limitedServerOver(host frontedHost, cfg Config, l limits) *Server {
+	s := newServer(host, cfg, l)
+	empty := new(catalog.View)
+	s.view = func() *catalog.View { return empty }
+	s.catchUp = func(context.Context, catalogsync.Mode) error { return nil }
+	s.publish()
+	return s
+}
+
 // fakeNode is a fakeHost with a Server on a real UDP socket.
 type fakeNode struct {
 	*fakeHost
@@ -354,7 +381,7 @@ func (c *fakeCluster) start(t testing.TB, id wire.NodeID, addr string, l limits)
 		&quic.Config{MaxIncomingStreams: 4, MaxIdleTimeout: 10 * time.Second},
 	))
 	n := &fakeNode{fakeHost: &fakeHost{id: id, b: c.backend}, addr: udp.LocalAddr().String()}
-	n.server = newServer(n.fakeHost, Config{}, l)
+	n.server = limitedServerOver(n.fakeHost, Config{}, l)
 	var conns sync.WaitGroup
 	conns.Go(func() {
 		for {

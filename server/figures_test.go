@@ -11,7 +11,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"flotilla/catalog"
-	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/quictransport"
 	"flotilla/raft/wire"
@@ -19,12 +18,8 @@ import (
 
 // keyspaceHost is a single node that reports a group for each of its keyspaces.
 type keyspaceHost struct {
-	Host
+	frontedHost
 	keyspaces []protocol.KeyspaceStatus
-}
-
-func (l keyspaceHost) fetchReports(context.Context, []wire.NodeID, []string) ([]client.Report, error) {
-	return nil, nil
 }
 
 func (l keyspaceHost) report() *protocol.Status {
@@ -51,7 +46,7 @@ func (l keyspaceHost) report() *protocol.Status {
 // withKeyspaces serves team-0 to team-(n-1), each busier than the last. The first is full, and the
 // second nearly.
 func withKeyspaces(t *testing.T, n int64) *Server {
-	l := keyspaceHost{Host: &fakeHost{id: 1, b: newBackend(1)}}
+	l := keyspaceHost{frontedHost: &fakeHost{id: 1, b: newBackend(1)}}
 	for i := range n {
 		l.keyspaces = append(l.keyspaces, protocol.KeyspaceStatus{
 			Name:            fmt.Sprint("team-", i),
@@ -80,7 +75,7 @@ func withKeyspaces(t *testing.T, n int64) *Server {
 	}
 
 	registry := prometheus.NewPedanticRegistry()
-	s := Over(l, Config{
+	s := serverOver(l, Config{
 		Metrics:    registry,
 		Registerer: registry,
 		figures:    func() []protocol.KeyspaceStatus { return l.keyspaces },

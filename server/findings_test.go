@@ -20,7 +20,7 @@ import (
 
 func TestStatusHasTheFindingsOfItsConfig(t *testing.T) {
 	refused := protocol.Finding{Level: protocol.LevelFault, Code: "growth_refused", Text: "short"}
-	s := Over(keyspaceHost{&fakeHost{id: 1, b: newBackend(1)}, nil}, Config{
+	s := serverOver(keyspaceHost{&fakeHost{id: 1, b: newBackend(1)}, nil}, Config{
 		Findings: func() []protocol.Finding { return []protocol.Finding{refused} },
 	})
 	if st := s.survey(); st.Verdict != protocol.Degraded || !slices.Contains(st.Findings, refused) {

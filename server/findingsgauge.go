@@ -154,10 +154,10 @@ func labelsOf(f protocol.Finding) findingLabels {
 // findingsToCount returns the findings of the whole cluster at a surveyor, and the node's own
 // elsewhere. Unlike Server.survey it asks only once, because an alert rule waits out what is
 // transient.
-func (s *Server) findingsToCount(host reporter) []protocol.Finding {
+func (s *Server) findingsToCount() []protocol.Finding {
 	own := s.report()
 	if isSurveyor(own) {
-		return s.collect(s.ctx, host, own).Findings
+		return s.collect(s.ctx, own).Findings
 	}
 	return own.Findings
 }

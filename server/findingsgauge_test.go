@@ -21,7 +21,7 @@ import (
 
 // peersHost is one of five nodes without groups. Its peers never report in time.
 type peersHost struct {
-	Host
+	frontedHost
 	self wire.NodeID
 	// down is a node that is out of reach, if any.
 	down wire.NodeID
@@ -46,9 +46,9 @@ func (h peersHost) report() *protocol.Status {
 
 // gaugeOver returns a function that scrapes a Server over host, and checks the series of the gauge
 // that are not 0. Their keys are "CODE LEVEL".
-func gaugeOver(t *testing.T, host Host, find func() []protocol.Finding) (wantSeries func(map[string]int)) {
+func gaugeOver(t *testing.T, host frontedHost, find func() []protocol.Finding) (wantSeries func(map[string]int)) {
 	registry := prometheus.NewPedanticRegistry()
-	s := Over(host, Config{Registerer: registry, Findings: find})
+	s := serverOver(host, Config{Registerer: registry, Findings: find})
 	t.Cleanup(func() { orFatal(t, s.Close(context.Background())) })
 	view := &catalog.View{Upgraded: true, Finalized: level.MinServing}
 	s.view = func() *catalog.View { return view }
@@ -72,7 +72,7 @@ func gaugeOver(t *testing.T, host Host, find func() []protocol.Finding) (wantSer
 	}
 }
 
-func loneHost() Host { return keyspaceHost{Host: &fakeHost{id: 1, b: newBackend(1)}} }
+func loneHost() frontedHost { return keyspaceHost{frontedHost: &fakeHost{id: 1, b: newBackend(1)}} }
 
 var lowRedundancy = protocol.Finding{Code: findings.LowRedundancy.Code, Level: protocol.LevelWarning}
 
@@ -138,7 +138,7 @@ func TestGaugeSaysWhenItCannotCount(t *testing.T) {
 
 func TestOnlyThreeNodesSurveyForTheGauge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fourth := peersHost{Host: loneHost(), self: 4}
+		fourth := peersHost{frontedHost: loneHost(), self: 4}
 		wantSeries := gaugeOver(t, fourth, func() []protocol.Finding { return []protocol.Finding{lowRedundancy} })
 		wantSeries(map[string]int{"low_redundancy warning": 1})
 

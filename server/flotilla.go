@@ -13,7 +13,9 @@ import (
 	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/status/survey"
+	"flotilla/internal/inside"
 	"flotilla/raft/wire"
+	"flotilla/server/keyspaces"
 )
 
 // New returns a Server that serves the clients of host.
@@ -28,8 +30,17 @@ func New(host *flotilla.Host, cfg Config) *Server {
 		loss:         new(lossWatch),
 		clientSocket: cfg.clientSocket,
 	}
-	s := Over(n, cfg)
+	s := newServer(n, cfg, defaultLimits())
+	s.node = n
+	s.view, s.catchUp = host.View, inside.Host(host).CatchUp
+	s.keyspaces, s.guard = keyspaces.Of(host), inside.Host(host).Keyspaces().Guard()
+	if s.keyspaces != nil {
+		s.cfg.figures = s.allFigures
+	}
 	s.bundle = s.newBundleSource(host)
+	s.watchAccess(host)
+	s.publish()
+
 	reportService.Serve(host, s.serveReport)
 	s.goroutines.Go(func() { started.run(s.ctx, host.Ready()) })
 	s.goroutines.Go(func() { n.newReplicas.run(s.ctx, host) })
@@ -37,8 +48,7 @@ func New(host *flotilla.Host, cfg Config) *Server {
 	return s
 }
 
-// node adapts a flotilla.Host to this package's Host interface, which is all that a Server needs of
-// a node. Host consists of smaller interfaces, such as Groups and Cluster.
+// node adapts a flotilla.Host to the interface frontedHost.
 type node struct {
 	host    *flotilla.Host
 	version string
@@ -56,11 +66,6 @@ type node struct {
 	// dials others as a client.
 	clientSocket func() net.PacketConn
 }
-
-var (
-	_ Host     = node{}
-	_ reporter = node{}
-)
 
 // GroupOf implements Groups.
 func (n node) GroupOf(shard wire.Shard) wire.GroupID { return n.host.Routing().Shards[shard] }
@@ -105,6 +110,25 @@ func (n node) Serving() error {
 	}
 	return whyNotServing(n.host.Err(), n.host.Reverted(), n.host.Ready())
 }
+
+// checkTakesRequests implements frontedHost.
+//
+// It differs from Serving only for a provisional node, which has started without reaching the other
+// nodes. Serving fails for such a node, so that load balancers avoid it. But it may be the last
+// survivor of the cluster, so it does take requests, unless it is below the floor.
+func (n node) checkTakesRequests() error {
+	err := n.Serving()
+	if wire.CodeOf(err) != wire.CodeNoLeader {
+		return err
+	}
+	if refusal := inside.Host(n.host).MinLevelErr(); refusal != nil || n.host.Provisional() {
+		return refusal
+	}
+	return err
+}
+
+// recoversBelowMinLevel implements frontedHost.
+func (n node) recoversBelowMinLevel() bool { return inside.Host(n.host).RecoversBelowMinLevel() }
 
 // whyNotServing returns the error with which a node that does not serve refuses requests. failure
 // is the node's fatal error, if any. reverted is ErrReverted if the node's data directory is an

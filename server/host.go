@@ -59,6 +59,19 @@ type Host interface {
 	Administration
 }
 
+// frontedHost is what a Server needs in order to serve the keys of package kv, exports, health and
+// the status. The type node implements it. It is an interface so that tests can inject faults into
+// the protocols. For everything else, a Server uses its node directly.
+type frontedHost interface {
+	Host
+	reporter
+	// checkTakesRequests returns nil if the node takes requests, and otherwise the reason why not.
+	checkTakesRequests() error
+	// recoversBelowMinLevel reports whether the node admits a recovery, although the cluster's
+	// upgrade level is too low for it to serve.
+	recoversBelowMinLevel() bool
+}
+
 // Health is what /livez and /readyz report.
 type Health struct {
 	// Alive is nil while the loop that runs the Raft groups and the writer of their log respond.

@@ -354,7 +354,7 @@ func FuzzRequests(f *testing.F) {
 		f.Add(protocol.AppendRequest(nil, &q))
 	}
 
-	s := newServer(&fakeHost{id: 1, b: newBackend(1)}, Config{}, defaultLimits())
+	s := serverOver(&fakeHost{id: 1, b: newBackend(1)}, Config{})
 	f.Fuzz(func(t *testing.T, body []byte) {
 		var q protocol.Request
 		if protocol.DecodeRequest(body, &q) != nil {
@@ -377,8 +377,25 @@ func FuzzRequests(f *testing.F) {
 				t.Fatalf("a request became a query that nobody can read: %v", err)
 			}
 		}
+		if needsRealNode(&task) {
+			return
+		}
 		if _, err := task.execute(context.Background()); err != nil && err.Code == wire.CodeQuarantined {
 			t.Fatal(err)
 		}
 	})
+}
+
+// needsRealNode reports whether t reaches past the interface that a fake host implements.
+func needsRealNode(t *task) bool {
+	switch t.kind {
+	case protocol.KindAdmin:
+		h, known := handlers[t.op]
+		return known && h.administer == nil
+	case protocol.KindKeyspace, protocol.KindCommand:
+		return true
+	case protocol.KindStatus, protocol.KindReport, protocol.KindSurvey:
+		return len(t.payload) > 0 // it selects some keyspaces
+	}
+	return false
 }

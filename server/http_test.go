@@ -41,7 +41,7 @@ func newHTTPNodeOver(t *testing.T, h *fakeHost) *httpNode {
 func newHTTPNodeWith(t *testing.T, h *fakeHost, cfg Config) *httpNode {
 	t.Helper()
 	w := &httpNode{fakeHost: h}
-	w.server = newServer(w.fakeHost, cfg, defaultLimits())
+	w.server = serverOver(w.fakeHost, cfg)
 	w.http = httptest.NewServer(w.server.Handler())
 	t.Cleanup(func() {
 		w.http.Close()
@@ -241,7 +241,7 @@ func TestStatusVersionMetricsAndPage(t *testing.T) {
 		Registerer: registry,
 		Version:    Version{Version: "v1", WireMin: 1, WireMax: 2},
 	})
-	status, body, header := w.do(t, "GET", "/v1/status", "")
+	status, body, header := w.do(t, "GET", "/v1/status?local", "")
 	want := `{"cluster":"test","cluster_id":"00000000000000000000000000000000","epoch":7,"node":1,"nodes":[],"groups":[` +
 		`{"id":0,"leader":0,"term":1,"commit":0,"applied":0,"voters":[1],"learners":[],"kind":"","wanted_voters":[],"wanted_learners":[],"preferred":0,"moving":false},`
 	if status != 200 || !strings.HasPrefix(body, want) || header.Get("Content-Type") != "application/json" {
@@ -370,7 +370,7 @@ func FuzzKeyInPath(f *testing.F) {
 	f.Add([]byte("a/../b//c"), "/v1/kv/%")
 	f.Add([]byte{0, 0xff, '%', '?', '#'}, "/v1/kv/%2?expect_revision=;")
 	host := &fakeHost{id: 1, b: newBackend(1)}
-	h := newServer(host, Config{}, defaultLimits()).Handler()
+	h := serverOver(host, Config{}).Handler()
 	f.Fuzz(func(t *testing.T, key []byte, path string) {
 		if u, err := url.ParseRequestURI(path); err == nil {
 			r := httptest.NewRequest("GET", "/", nil)
@@ -392,7 +392,7 @@ func FuzzKeyInPath(f *testing.F) {
 
 func ExampleServer_Handler() {
 	host := &fakeHost{id: 1, b: newBackend(1)}
-	h := Over(host, Config{}).Handler()
+	h := serverOver(host, Config{}).Handler()
 	put, get := httptest.NewRecorder(), httptest.NewRecorder()
 	h.ServeHTTP(put, httptest.NewRequest("PUT", "/v1/kv/greeting", strings.NewReader("hello")))
 	h.ServeHTTP(get, httptest.NewRequest("GET", "/v1/kv/greeting", nil))

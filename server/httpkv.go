@@ -57,7 +57,7 @@ func (s *Server) kv(w http.ResponseWriter, r *http.Request) *wire.Error {
 	if err != nil {
 		return err
 	}
-	if err := s.checkTakesRequests(); err != nil {
+	if err := s.host.checkTakesRequests(); err != nil {
 		return notServing(err)
 	}
 	return serve(w, r, q)

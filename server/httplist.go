@@ -51,7 +51,7 @@ func (s *Server) httpList(w http.ResponseWriter, r *http.Request) *wire.Error {
 	if err := cmp.Or(badQuery, badScan, badConsistency); err != nil {
 		return err
 	}
-	if err := s.checkTakesRequests(); err != nil {
+	if err := s.host.checkTakesRequests(); err != nil {
 		return notServing(err)
 	}
 

@@ -32,7 +32,7 @@ func (b *slowBody) Read(p []byte) (int, error) {
 // write, so a slow link can still write a value.
 func TestSlowUpload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newServer(&fakeHost{id: 1, b: newBackend(1)}, Config{}, defaultLimits())
+		s := serverOver(&fakeHost{id: 1, b: newBackend(1)}, Config{})
 		w := httptest.NewRecorder()
 		body := &slowBody{
 			left:     kvwire.MaxValueBytes,
@@ -59,7 +59,7 @@ func (slowReader) Write(p []byte) (int, error) {
 func TestLargeBodiesShareOneBound(t *testing.T) {
 	for _, method := range []string{http.MethodPut, http.MethodGet} {
 		synctest.Test(t, func(t *testing.T) {
-			h := newServer(&fakeHost{id: 1, b: newBackend(1)}, Config{}, defaultLimits()).Handler()
+			h := serverOver(&fakeHost{id: 1, b: newBackend(1)}, Config{}).Handler()
 			send := func(method, key string, size, want int) {
 				t.Helper()
 				w := httptest.NewRecorder()

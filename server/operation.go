@@ -8,7 +8,6 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/host/cluster/catalogsync"
 	"flotilla/internal/host/steward"
-	"flotilla/internal/inside"
 	"flotilla/raft/wire"
 	"flotilla/server/keyspaces"
 )
@@ -18,18 +17,13 @@ import (
 // each row.
 //
 // A task is one request of a client, and task.operate finds and calls the handler for it.
-//
-// A Server works on a value of the interface Host. Normally that value has the type node, which
-// wraps a real flotilla.Host, and the handlers need such a node. But a program may supply its own
-// implementation of Host. The Server then calls no handlers. It passes the requests of KindAdmin to
-// that Host's interface Administration, and refuses other operations.
 type handler struct {
 	op *ops.Op
 	// serve carries the operation out and returns its last reply. By then the caller's rights and
-	// the cluster's upgrade level have been checked, and the Host is known to be a real node.
+	// the cluster's upgrade level have been checked.
 	serve func(context.Context, *task) (protocol.Reply, *wire.Error)
-	// administer is set if serve only passes the operation on to the interface Administration. A
-	// flotilla node implements that interface by calling this function.
+	// administer is set if serve only passes the operation on to the interface Administration. The
+	// node implements that interface by calling this function.
 	administer adminFunc
 	// auditSubject returns the keyspace and the arguments that the audit log shows. It may be nil.
 	// It must return no secret.
@@ -60,23 +54,6 @@ func (h handler) withAuditTarget(target func(*task) string) handler {
 	return h
 }
 
-// checkTakesRequests returns nil if the node takes requests, and otherwise the reason why not.
-//
-// It differs from Host.Serving only for a provisional node, which has started without reaching the
-// other nodes. Serving fails for such a node, so that load balancers avoid it. But it may be the
-// last survivor of the cluster, so it does take requests, unless it is below the floor.
-func (s *Server) checkTakesRequests() error {
-	err := s.host.Serving()
-	n, isNode := s.host.(node)
-	if !isNode || wire.CodeOf(err) != wire.CodeNoLeader {
-		return err
-	}
-	if refusal := inside.Host(n.host).MinLevelErr(); refusal != nil || n.host.Provisional() {
-		return refusal
-	}
-	return err
-}
-
 // admittedBelowMinLevel lists what `flotilla cluster recover` asks for until it has given up the
 // lost nodes. The cluster then rises to the floor, and the command repeats its other requests until
 // it has. So only these operations can meet a lower level.
@@ -97,7 +74,7 @@ func isAdmittedBelowMinLevel(q *protocol.Request) bool {
 
 // checkAdmits returns nil if the node answers q, and otherwise the reason why not.
 func (s *Server) checkAdmits(q *protocol.Request) *wire.Error {
-	err := s.checkTakesRequests()
+	err := s.host.checkTakesRequests()
 	if err == nil || servedWhenNotReady(q) {
 		return nil
 	}
@@ -111,7 +88,7 @@ func (s *Server) checkAdmits(q *protocol.Request) *wire.Error {
 	}
 	// A client asks for the routes when it connects, whatever it wants.
 	isForRecovery := q.Kind == protocol.KindRoutes || isAdmittedBelowMinLevel(q)
-	if n, isNode := s.host.(node); isNode && isForRecovery && inside.Host(n.host).RecoversBelowMinLevel() {
+	if isForRecovery && s.host.recoversBelowMinLevel() {
 		return nil
 	}
 	return why
@@ -133,17 +110,12 @@ func (t *task) operate(ctx context.Context) (protocol.Reply, *wire.Error) {
 
 	ctx = contextFor(ctx, t.op)
 	_, known := handlers[t.op]
-	// isNode says that the Host is a real flotilla node, as in a Server that New has made. The
-	// handlers work only on such a node.
-	_, isNode := s.host.(node)
 	switch {
-	case t.kind == protocol.KindAdmin && (!isNode || !known):
-		// There is no handler to call. Pass the request to the Host's Administration, which decides
-		// whether it knows the operation.
+	case !known && t.kind == protocol.KindAdmin:
+		// There is no handler to call. Pass the request to the Host's Administration, which refuses
+		// it.
 		return administer(ctx, t)
-	case t.kind == protocol.KindKeyspace && !isNode:
-		return protocol.Reply{}, badRequest("this node has no keyspaces")
-	case !isNode || (!known && t.kind != protocol.KindCommand):
+	case !known && t.kind != protocol.KindCommand:
 		return protocol.Reply{}, badRequest("unknown operation")
 	}
 	return s.handlerOf(t.op).serve(ctx, t)
@@ -177,9 +149,9 @@ func (s *Server) requireLevel(ctx context.Context, op *ops.Op) *wire.Error {
 }
 
 // host returns the flotilla.Host behind the server, with the request's condition on a keyspace's
-// name. Only handlers may call it, because it panics if the server's Host is not a node.
+// name.
 func (t *task) host() keyspaces.SeenHost {
-	return keyspaces.SeenHost{Host: t.conn.server.host.(node).host, Seen: t.seen}
+	return keyspaces.SeenHost{Host: t.conn.server.node.host, Seen: t.seen}
 }
 
 // keyspaces returns the part of this node that runs the keyspaces.

@@ -21,8 +21,7 @@ import (
 // statusFor answers a request of the kind KindStatus, KindReport or KindSurvey. The result may be
 // shared.
 func (s *Server) statusFor(kind protocol.Kind, only []byte) (*protocol.Status, *wire.Error) {
-	n, isNode := s.host.(node)
-	if len(only) == 0 || !isNode {
+	if len(only) == 0 {
 		return s.wholeStatusFor(kind), nil
 	}
 	set, refusal := decodeSelection(only)
@@ -32,12 +31,13 @@ func (s *Server) statusFor(kind protocol.Kind, only []byte) (*protocol.Status, *
 
 	switch kind {
 	case protocol.KindReport:
-		return s.reportOf(n, set), nil
+		return s.reportOf(set), nil
 	case protocol.KindSurvey:
 		return s.surveyOf(set), nil
 	}
 	set = set.In(s.view())
-	return set.Narrow(n.statusOf(flotilla.Status(inside.Host(n.host).StatusOf(groupsOf(set))))), nil
+	local := flotilla.Status(inside.Host(s.node.host).StatusOf(groupsOf(set)))
+	return set.Narrow(s.node.statusOf(local)), nil
 }
 
 func (s *Server) wholeStatusFor(kind protocol.Kind) *protocol.Status {
@@ -65,7 +65,8 @@ func groupsOf(set selection.Set) []wire.GroupID {
 
 // reportOf returns the part of this node's report that set selects. Of the findings it has only
 // that the node has failed, on which the state of its replicas depends.
-func (s *Server) reportOf(n node, set selection.Set) *protocol.Status {
+func (s *Server) reportOf(set selection.Set) *protocol.Status {
+	n := s.node
 	view, reached, health := n.host.View(), n.host.Reached(), n.host.Health()
 	set = set.In(view)
 	local := flotilla.Status(inside.Host(n.host).StatusOf(groupsOf(set)))
@@ -141,17 +142,12 @@ func (p *partialSurveys) allWanted() selection.Set {
 func (s *Server) surveyOf(set selection.Set) *protocol.Status {
 	// Nodes may disagree about which group has a name. So they are asked for the groups too.
 	set = set.In(s.view())
-	n, isNode := s.host.(node)
-	if !isNode {
-		return set.Narrow(s.survey())
-	}
-
 	return set.Narrow(s.partialSurveys.shareFor(set, func(all selection.Set) *protocol.Status {
 		if !all.Fits() {
 			return s.survey()
 		}
 		collect := func(asked selection.Set) *protocol.Status {
-			return s.collect(selection.With(s.ctx, asked), n, s.reportOf(n, asked))
+			return s.collect(selection.With(s.ctx, asked), s.reportOf(asked))
 		}
 		round := func() *protocol.Status { return partialRound(all, collect) }
 		return s.partialSurveys.settle(s.ctx, round, transientReplicas)

@@ -12,6 +12,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/status/selection"
+	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
 
@@ -54,26 +55,34 @@ func TestPartialSurveyAsksAgainIfTheNameHasPassedToAnotherGroup(t *testing.T) {
 }
 
 func TestPartialStatusOverHTTPDoesNotJudgeTheCluster(t *testing.T) {
-	s := withKeyspaces(t, 3)
-	for _, c := range []struct {
-		query, text string
-		times       int
-	}{
-		{"keyspace=team-2", `"verdict":"healthy"`, 1},
-		{"keyspace=team-2", `"keyspace_full"`, 1},
-		{"keyspace=team-2&partial", `"verdict":"partial"`, 1},
-		{"keyspace=team-2&partial", `"keyspace_full"`, 0},
-		{"keyspace=team-2&partial", `"name"`, 1},
-		{"keyspace=team-2&partial", `"count":3`, 1},
-		{"keyspace=team-2&partial&causes", "bad_request", 1},
-		{"partial", "bad_request", 1},
-	} {
-		w := httptest.NewRecorder()
-		s.Handler().ServeHTTP(w, httptest.NewRequest("GET", "/v1/status?"+c.query, nil))
-		if got := strings.Count(w.Body.String(), c.text); got != c.times {
-			t.Errorf("?%s has %q %d times, want %d", c.query, c.text, got, c.times)
+	synctest.Test(t, func(t *testing.T) {
+		n := startAuditedNode(t)
+		admin := n.dial(pki.AllRights())
+		for i := range 3 {
+			must[wire.GroupID](t)(admin.CreateKeyspace(t.Context(), fmt.Sprint("team-", i)))
 		}
-	}
+		orFatal(t, admin.SetKeyspaceSuspended(t.Context(), "team-0", true))
+
+		for _, c := range []struct {
+			query, text string
+			times       int
+		}{
+			{"keyspace=team-2", `"verdict":"healthy"`, 1},
+			{"keyspace=team-2", `"keyspace_suspended"`, 1},
+			{"keyspace=team-2&partial", `"verdict":"partial"`, 1},
+			{"keyspace=team-2&partial", `"keyspace_suspended"`, 0},
+			{"keyspace=team-2&partial", `"name"`, 1},
+			{"keyspace=team-2&partial", `"count":3`, 1},
+			{"keyspace=team-2&partial&causes", "bad_request", 1},
+			{"partial", "bad_request", 1},
+		} {
+			w := httptest.NewRecorder()
+			n.Handler().ServeHTTP(w, httptest.NewRequest("GET", "/v1/status?"+c.query, nil))
+			if got := strings.Count(w.Body.String(), c.text); got != c.times {
+				t.Errorf("?%s has %q %d times, want %d: %s", c.query, c.text, got, c.times, w.Body)
+			}
+		}
+	})
 }
 
 func TestPartialSurveysRepeatOnlyOnceForWhatPersists(t *testing.T) {

@@ -224,8 +224,7 @@ func (f *realCluster) awaitSameStatus() {
 
 // electingHost is a single node whose group has a leader from its second report on.
 type electingHost struct {
-	Host
-	reporter
+	frontedHost
 	term   wire.Term
 	leader wire.NodeID
 }
@@ -241,7 +240,7 @@ func (h *electingHost) report() *protocol.Status {
 func TestRoutineChangesAreNoFault(t *testing.T) {
 	for name, host := range map[string]*electingHost{"a hand-over": {term: 1}, "a new group": {}} {
 		synctest.Test(t, func(t *testing.T) {
-			s := Over(host, Config{})
+			s := serverOver(host, Config{})
 			if st := s.survey(); st.Verdict != protocol.Healthy {
 				t.Errorf("%s: %s: %v", name, st.Verdict, st.Findings)
 			}
@@ -253,8 +252,7 @@ func TestRoutineChangesAreNoFault(t *testing.T) {
 // troubledHost is node 1, which has a trouble until a time. Node 2 is down if the trouble is
 // node_down.
 type troubledHost struct {
-	Host
-	reporter
+	frontedHost
 	code   string
 	voters []wire.NodeID
 	until  time.Time
@@ -288,7 +286,7 @@ func TestOnlyWhatAStartExplainsGetsAMomentToPass(t *testing.T) {
 		"a disk is full":          {"disk", []wire.NodeID{1}, time.Second, true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s := Over(&troubledHost{code: c.code, voters: c.voters, until: time.Now().Add(c.lasts)}, Config{})
+			s := serverOver(&troubledHost{code: c.code, voters: c.voters, until: time.Now().Add(c.lasts)}, Config{})
 			// what has lasted delays no second survey
 			for _, limit := range []time.Duration{settleTime, 0} {
 				began, st := time.Now(), s.survey()

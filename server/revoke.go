@@ -40,7 +40,6 @@ import (
 // confirming that the catalog is current, and the other closes the connections whose certificates
 // have been revoked.
 func (s *Server) watchAccess(host *flotilla.Host) {
-	s.view, s.catchUp = host.View, inside.Host(host).CatchUp
 	s.contact = &certauth.Contact{
 		Limit: s.cfg.CutOffAfter,
 		CatchUp: func(ctx context.Context) error {

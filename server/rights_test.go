@@ -55,8 +55,8 @@ func TestNativeRights(t *testing.T) {
 	}
 
 	for op := range protocol.AdminOp(32) {
-		_, err = reader.Administer(ctx, protocol.Admin{Op: op, Node: 1})
 		if op != protocol.OpSettings && op != protocol.OpRevocations {
+			_, err = reader.Administer(ctx, protocol.Admin{Op: op, Node: 1})
 			refused(readOnly, err)
 		}
 	}

@@ -18,7 +18,6 @@ import (
 	"flotilla/internal/admin/status/diagnose"
 	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/host/cluster/catalogsync"
-	"flotilla/internal/inside"
 	"flotilla/internal/util/fair"
 	"flotilla/internal/util/guard"
 	"flotilla/server/audit"
@@ -76,7 +75,7 @@ type Config struct {
 	CutOffAfter time.Duration
 
 	// figures returns this node's figures of all its keyspaces, sorted by name. It is nil for a
-	// node without keyspaces. A test sets it for a Host that is not a flotilla node.
+	// node without keyspaces. A test sets it for a fake host.
 	figures func() []protocol.KeyspaceStatus
 	// clientSocket is nil unless a test supplies the socket through a probe.Node. Open sets it.
 	clientSocket func() net.PacketConn
@@ -95,14 +94,16 @@ type Version struct {
 var errClosed = errors.New("server closed")
 
 // Server serves the clients of one node, over HTTP and over native connections, which use
-// flotilla's own protocol on QUIC. It passes their requests to a Host, which is normally a flotilla
-// node. All methods are safe for concurrent use.
+// flotilla's own protocol on QUIC. All methods are safe for concurrent use.
 type Server struct {
-	host   Host
+	// host and node are the same node, except in the tests that put a fake in its place. Those
+	// leave node unset, and so cannot call the handlers that need it.
+	host frontedHost
+	node node
+
 	cfg    Config
 	limits limits
-	// keyspaces is nil for a node without keyspaces. guard records panics, and is nil if the Host
-	// is not a flotilla node.
+	// keyspaces is nil for a node without keyspaces. guard records panics.
 	keyspaces *keyspaces.Node
 	guard     *guard.Guard
 	parts     atomic.Pointer[parts]
@@ -124,13 +125,12 @@ type Server struct {
 	// only once.
 	identity func() protocol.Welcome
 	// view returns the node's catalog, and contact tracks whether the node is cut off from the
-	// cluster. If the Host is not a flotilla node (see Over), the catalog is empty and contact
-	// is nil.
+	// cluster.
 	view    func() *catalog.View
 	contact *certauth.Contact
 	// catchUp brings the catalog up to date.
 	catchUp func(context.Context, catalogsync.Mode) error
-	// bundle answers requests for a debug bundle. It is nil unless New has made the Server.
+	// bundle answers requests for a debug bundle.
 	bundle *bundle.Source
 
 	// certificates remembers the client certificates in use that expire soon.
@@ -152,19 +152,11 @@ type Server struct {
 	}
 }
 
-// Over returns a Server that passes its requests to any implementation of Host. For a flotilla
-// node, use New.
-func Over(host Host, cfg Config) *Server { return newServer(host, cfg, defaultLimits()) }
-
-func newServer(host Host, cfg Config, l limits) *Server {
+// newServer returns a Server that is not connected to a node yet. The caller sets the fields that
+// come from the node, and then calls publish.
+func newServer(host frontedHost, cfg Config, l limits) *Server {
 	s := &Server{host: host, cfg: cfg, limits: l, metrics: newMetrics(cfg.Registerer)}
 	s.parts.Store(&parts{starting: cfg.AwaitsParts, handlers: map[*ops.Op]handler{}})
-	if n, ok := host.(node); ok {
-		s.keyspaces, s.guard = keyspaces.Of(n.host), inside.Host(n.host).Keyspaces().Guard()
-	}
-	if s.keyspaces != nil {
-		s.cfg.figures = s.allFigures
-	}
 	s.limits.leaderWait = cmp.Or(cfg.LeaderWait, l.leaderWait)
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
 	s.mu.conns = make(map[*clientConn]struct{})
@@ -181,31 +173,27 @@ func newServer(host Host, cfg Config, l limits) *Server {
 			ClusterID: status.ClusterID,
 		}
 	})
-	if cfg.Registerer != nil && s.cfg.figures != nil {
-		cfg.Registerer.MustRegister(keyspaceCollector{figures: s.cfg.figures, findings: s.partFindings, guard: s.guard})
-	}
+	return s
+}
 
-	if cfg.Registerer != nil && cfg.Audit != nil {
-		cfg.Registerer.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
+// publish makes the HTTP handler, and registers the metrics that read the node. A scrape may come
+// at once, so all that a report reads must be set by now.
+func (s *Server) publish() {
+	s.handler = s.routes()
+	registerer := s.cfg.Registerer
+	if registerer == nil {
+		return
+	}
+	if s.cfg.figures != nil {
+		registerer.MustRegister(keyspaceCollector{figures: s.cfg.figures, findings: s.partFindings, guard: s.guard})
+	}
+	if s.cfg.Audit != nil {
+		registerer.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "flotilla_audit_lost_total",
 			Help: "Events that got no line in the audit log, because of a flood or of its disk. Only with --audit-log.",
-		}, func() float64 { return float64(cfg.Audit.Lost()) }))
+		}, func() float64 { return float64(s.cfg.Audit.Lost()) }))
 	}
-
-	s.catchUp = func(context.Context, catalogsync.Mode) error { return nil }
-	empty := &catalog.View{}
-	s.view = func() *catalog.View { return empty }
-	// Only a real flotilla node has a catalog. watchAccess points s.view to it, and sets s.contact.
-	if n, ok := host.(node); ok {
-		s.watchAccess(n.host)
-	}
-	// A scrape may come at once, so the gauge is registered when all that a report reads is set.
-	if reporting, ok := host.(reporter); ok && cfg.Registerer != nil {
-		find := func() []protocol.Finding { return s.findingsToCount(reporting) }
-		cfg.Registerer.MustRegister(&findingsGauge{find: find, spawn: s.spawn, guard: s.guard})
-	}
-	s.handler = s.routes()
-	return s
+	registerer.MustRegister(&findingsGauge{find: s.findingsToCount, spawn: s.spawn, guard: s.guard})
 }
 
 // spawn runs f in a goroutine for which Close waits. It reports false if the server has closed.

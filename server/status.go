@@ -34,15 +34,12 @@ const resurveyDelay = 200 * time.Millisecond
 // sum of it and reportTimeout is below the clients' timeout for a request.
 const settleTime = 1500 * time.Millisecond
 
-// reporter is a Host that takes part in surveys.
+// reporter is the part of a node that takes part in surveys.
 //
 // A report is what one node knows, with its findings: the problems that an operator should see. A
 // survey merges the reports of all reachable nodes into one status of the cluster. Its Verdict is
 // the overall health, which follows from the findings. So that a routine change does not look like
 // a fault, a survey that finds one in progress is repeated for a short time.
-//
-// If the Host does not implement reporter, its plain status (Host.Status) is used as both report
-// and survey. A plain status has no Verdict.
 type reporter interface {
 	// report returns a status with everything that the node knows without asking other nodes.
 	report() *protocol.Status
@@ -134,12 +131,7 @@ func (s *Server) plainStatus() *protocol.Status {
 
 // report returns this node's part of a survey.
 func (s *Server) report() *protocol.Status {
-	host, ok := s.host.(reporter)
-	if !ok {
-		return s.plainStatus()
-	}
-
-	st := host.report()
+	st := s.host.report()
 	if s.cfg.figures != nil {
 		st.Keyspaces = s.cfg.figures()
 		st.KeyspaceTotals = survey.Totals(st.Keyspaces)
@@ -168,14 +160,7 @@ func (s *Server) report() *protocol.Status {
 // survey returns the status of the whole cluster. The result is shared, so the caller must not
 // change it.
 func (s *Server) survey() *protocol.Status {
-	host, ok := s.host.(reporter)
-	if !ok {
-		defer s.surveys.noteWork(time.Now())
-		return s.plainStatus()
-	}
-
-	round := func() *protocol.Status { return s.surveyOnce(host) }
-	return s.surveys.share(func() *protocol.Status { return s.surveys.settle(s.ctx, round, transientFindings) })
+	return s.surveys.share(func() *protocol.Status { return s.surveys.settle(s.ctx, s.surveyOnce, transientFindings) })
 }
 
 // settle makes the rounds of one survey, and returns the result of the last. transient returns what
@@ -205,9 +190,9 @@ func (s *surveys) settle(
 }
 
 // surveyOnce makes one round of a survey.
-func (s *Server) surveyOnce(host reporter) *protocol.Status {
+func (s *Server) surveyOnce() *protocol.Status {
 	defer s.surveys.noteWork(time.Now())
-	return s.collect(s.ctx, host, s.report())
+	return s.collect(s.ctx, s.report())
 }
 
 // transientFindings returns the codes of those findings in st that may only mean that a node is
@@ -246,10 +231,10 @@ func unsettled(g protocol.GroupStatus) bool {
 
 // collect collects the reports of the peers once, and merges them with own, that of this node.
 // The peers are asked for what ctx selects.
-func (s *Server) collect(ctx context.Context, host reporter, own *protocol.Status) *protocol.Status {
+func (s *Server) collect(ctx context.Context, own *protocol.Status) *protocol.Status {
 	ctx, cancel := context.WithTimeoutCause(ctx, reportTimeout, survey.ErrNoAnswer)
 	defer cancel()
-	others, failures := gather(ctx, host, own)
+	others, failures := gather(ctx, s.host, own)
 	return survey.MergeWithCatalog(s.view(), own, others, failures)
 }
 

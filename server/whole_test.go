@@ -9,7 +9,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/raft/wire"
 )
@@ -73,12 +72,8 @@ type reportingHost struct {
 
 func (h reportingHost) report() *protocol.Status { return h.makeReport() }
 
-func (h reportingHost) fetchReports(context.Context, []wire.NodeID, []string) ([]client.Report, error) {
-	return nil, nil
-}
-
 func newReportingServer(t *testing.T, h *fakeHost, makeReport func() *protocol.Status) *Server {
-	s := newServer(reportingHost{h, makeReport}, Config{}, defaultLimits())
+	s := serverOver(reportingHost{h, makeReport}, Config{})
 	t.Cleanup(func() { orFatal(t, s.Close(context.Background())) })
 	return s
 }

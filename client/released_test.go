@@ -13,6 +13,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/ops"
 	"flotilla/raft/wire"
 )
 
@@ -34,7 +35,7 @@ func TestEveryOperationNumberIsSentAsReleased(t *testing.T) {
 			Keyspace: protocol.Keyspace{Op: k, Name: "a", Quota: 4}, Value: []byte("v"),
 		}
 		fmt.Fprintf(&got, "%d: admin %x %q repeatable=%v local=%v",
-			n, protocol.AppendRequest(nil, &q), a.Action(), a.Repeatable(), a.Local())
+			n, protocol.AppendRequest(nil, &q), a.Action(), ops.Admin(uint8(a)).Repeatable(), a.Local())
 		q.Kind = protocol.KindKeyspace
 		fmt.Fprintf(&got, "; keyspace %x\n", protocol.AppendRequest(nil, &q))
 	}

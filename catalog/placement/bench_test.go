@@ -57,7 +57,7 @@ func BenchmarkPlan(b *testing.B) {
 			b.ReportAllocs()
 			n := 0
 			for b.Loop() {
-				n = len(placement.Plan(c.v))
+				n = len(noConditions.Plan(c.v))
 			}
 			b.ReportMetric(float64(n), "changes")
 		})

@@ -16,11 +16,8 @@ type Chooser struct {
 }
 
 // NewChooser returns a Chooser that starts from the replicas and leaders which the nodes in the
-// catalog v already have. It assumes that no node is down or full.
-func NewChooser(v *catalog.View) *Chooser { return Conditions{}.NewChooser(v) }
-
-// NewChooser returns a Chooser that avoids the nodes which are down or full, as long as there are
-// enough others.
+// catalog v already have. It avoids the nodes which are down or full, as long as there are enough
+// others.
 func (c Conditions) NewChooser(v *catalog.View) *Chooser {
 	p := newPlanner(v, c)
 	// The planner has counted the existing groups for each node. A Chooser needs only those counts,

@@ -202,7 +202,7 @@ func (w *simCluster) createGroup() {
 	}
 	voters := w.someOf(can)
 	if w.chance(50) {
-		voters = placement.NewChooser(w.now()).Next("").Voters
+		voters = noConditions.NewChooser(w.now()).Next("").Voters
 	}
 	if w.apply(catalog.CreateGroup{Voters: voters}) == catalog.Done {
 		w.bootstrapGroup(&w.now().Groups[len(w.now().Groups)-1])

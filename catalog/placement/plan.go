@@ -11,16 +11,13 @@ import (
 // Plan decides which nodes should hold the replicas of each group. These nodes are the group's
 // wanted members, as opposed to its actual ones. Plan returns the commands that the leader of group
 // 0 should propose, or none if the placement is fine. It is deterministic, and the number of
-// commands is bounded.
+// commands is bounded. It takes into account c, which says for example which nodes are down or
+// full.
 //
 // Propose the commands in order. Each requires the topology version that the previous one produces,
 // so it is refused if another change comes between. In that case stop and call Plan again.
 //
 // Plan does not modify v. The result shares only immutable lists with it.
-func Plan(v *catalog.View) []catalog.Change { return Conditions{}.Plan(v) }
-
-// Plan is like the function Plan, but also takes into account c, which says for example which nodes
-// are down or full.
 func (c Conditions) Plan(v *catalog.View) []catalog.Change {
 	p := newPlanner(v, c)
 	if p.numEligible == 0 {
@@ -55,11 +52,6 @@ const (
 // because that version rises whenever a moving group reports its members, and they would nearly
 // always be refused. Instead, the caller must leave out the groups whose placement has changed
 // since v.
-func PlanBulk(v *catalog.View, when Bulk) []catalog.PlaceGroup {
-	return Conditions{}.PlanBulk(v, when)
-}
-
-// PlanBulk is like the function PlanBulk, but also takes the conditions c into account.
 func (c Conditions) PlanBulk(v *catalog.View, when Bulk) []catalog.PlaceGroup {
 	if when == BulkNever || (when == BulkIfLarge && !Large(v)) {
 		return nil

@@ -9,6 +9,9 @@ import (
 	"flotilla/raft/wire"
 )
 
+// noConditions plans for a cluster in which no node is down or full.
+var noConditions placement.Conditions
+
 // lost is g after the disks of nodes are gone.
 func lost(g catalog.Group, nodes ...wire.NodeID) catalog.Group {
 	g.Lost = nodes
@@ -120,7 +123,7 @@ func TestPlan(t *testing.T) {
 		{"draining is no leaving", clusterOf(1, "1a 2d", group(0, 0, ids{1}, 2), group(1, 1, ids{1})), ""},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			plan := placement.Plan(test.v)
+			plan := noConditions.Plan(test.v)
 			if got := formatChanges(plan); got != test.want {
 				t.Errorf("%s\nwant %s", got, test.want)
 			}
@@ -155,7 +158,7 @@ func placeCommands(plan []catalog.Change) (out []catalog.PlaceGroup) {
 // already counts.
 func TestMotionIsBounded(t *testing.T) {
 	v := drainingCluster(100)
-	if got := len(placeCommands(placement.Plan(v))); got != 7 {
+	if got := len(placeCommands(noConditions.Plan(v))); got != 7 {
 		t.Errorf("%d groups set in motion after convergence", got)
 	}
 
@@ -164,7 +167,7 @@ func TestMotionIsBounded(t *testing.T) {
 		v.Groups[10+i].Voters = ids{1}
 		v.Groups[10+i].Leader = 1
 	}
-	if got := len(placeCommands(placement.Plan(v))); got != 2 {
+	if got := len(placeCommands(noConditions.Plan(v))); got != 2 {
 		t.Errorf("%d groups set in motion while five move", got)
 	}
 
@@ -180,7 +183,7 @@ func TestMotionIsBounded(t *testing.T) {
 		Generation: 4,
 		State:      catalog.NodeActive,
 	})
-	plan := placement.Plan(v)
+	plan := noConditions.Plan(v)
 	if got := placeCommands(plan); len(plan) != 64 || got[0].ID != 0 {
 		t.Errorf("%d changes, the first of group %d", len(plan), got[0].ID)
 	}
@@ -203,7 +206,7 @@ func TestUrgency(t *testing.T) {
 		v.Groups[i] = group(wire.GroupID(i), node, ids{node})
 	}
 	var order []wire.GroupID
-	for _, p := range placeCommands(placement.Plan(v)) {
+	for _, p := range placeCommands(noConditions.Plan(v)) {
 		order = append(order, p.ID)
 	}
 	if want := []wire.GroupID{17, 18, 15, 16, 19, 1, 2}; !slices.Equal(order[:7], want) {
@@ -217,7 +220,7 @@ func TestDrainMovesLeadersFirst(t *testing.T) {
 	for i := range 30 {
 		v.Groups = append(v.Groups, group(wire.GroupID(i+1), 3, ids{wire.NodeID(1 + i%2), 3}))
 	}
-	plan := placeCommands(placement.Plan(v))
+	plan := placeCommands(noConditions.Plan(v))
 	for _, p := range plan {
 		if p.Leader == 3 {
 			t.Errorf("group %d is to be led by the draining node", p.ID)
@@ -235,7 +238,7 @@ func TestGroupsOnRemovedNodesGetNoLeader(t *testing.T) {
 	for i := range 30 {
 		v.Groups = append(v.Groups, group(wire.GroupID(i+1), 3, ids{1, 3}))
 	}
-	got := placeCommands(placement.Plan(v))
+	got := placeCommands(noConditions.Plan(v))
 	if len(got) != 7 ||
 		slices.ContainsFunc(got, func(p catalog.PlaceGroup) bool { return slices.Contains(p.Voters, 3) }) {
 		t.Errorf("planned %+v", got)
@@ -248,7 +251,7 @@ func TestFewLeadersMoveAtATime(t *testing.T) {
 	for i := range 100 {
 		v.Groups = append(v.Groups, group(wire.GroupID(i+1), 1, ids{1, 2}))
 	}
-	if got := len(placement.Plan(v)); got != 8 {
+	if got := len(noConditions.Plan(v)); got != 8 {
 		t.Errorf("%d leaders moved", got)
 	}
 }
@@ -257,11 +260,11 @@ func TestFewLeadersMoveAtATime(t *testing.T) {
 func TestPlanWritesNothing(t *testing.T) {
 	v := drainingCluster(50)
 	before := v.Digest()
-	first := formatChanges(placement.Plan(v))
+	first := formatChanges(noConditions.Plan(v))
 	if v.Digest() != before {
 		t.Error("the snapshot changed")
 	}
-	if again := formatChanges(placement.Plan(v)); again != first {
+	if again := formatChanges(noConditions.Plan(v)); again != first {
 		t.Errorf("planned %s, then %s", first, again)
 	}
 }
@@ -269,7 +272,7 @@ func TestPlanWritesNothing(t *testing.T) {
 // A fourth node gets its share of 10,000 groups in few plans, and little moves twice.
 func TestBulkMovesAreFew(t *testing.T) {
 	v := clusterOf(3, "1a 2a 3a", group(0, 0, ids{1, 2, 3}))
-	chooser := placement.NewChooser(v)
+	chooser := noConditions.NewChooser(v)
 	for i := range 10_000 {
 		c := chooser.Next("")
 		v.Groups = append(v.Groups, group(wire.GroupID(i+1), c.Leader, c.Voters))
@@ -279,19 +282,19 @@ func TestBulkMovesAreFew(t *testing.T) {
 		}
 	}
 
-	if plan := placement.Plan(v); len(plan) > 0 {
+	if plan := noConditions.Plan(v); len(plan) > 0 {
 		t.Fatalf("new groups are planned again: %s", formatChanges(plan))
 	}
 	v = clusterOf(3, "1a 2a 3a 4a", v.Groups...)
-	if len(placement.PlanBulk(v, placement.BulkIfLarge)) > 0 {
+	if len(noConditions.PlanBulk(v, placement.BulkIfLarge)) > 0 {
 		t.Error("data groups move before group 0")
 	}
 
 	plans, replicas, leaders := 0, 0, 0
 	for ; plans < 100; plans++ {
-		plan := placement.PlanBulk(v, placement.BulkIfLarge)
+		plan := noConditions.PlanBulk(v, placement.BulkIfLarge)
 		if len(plan) == 0 {
-			plan = placeCommands(placement.Plan(v))
+			plan = placeCommands(noConditions.Plan(v))
 			if len(plan) == 0 {
 				break
 			}

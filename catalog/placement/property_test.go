@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"flotilla/catalog"
-	"flotilla/catalog/placement"
 	"flotilla/raft/wire"
 )
 
@@ -15,7 +14,7 @@ func (w *simCluster) plan() {
 		v = w.log[max(0, len(w.log)-1-w.r.IntN(3))]
 	}
 
-	plan := placement.Plan(v)
+	plan := noConditions.Plan(v)
 	for i, c := range plan {
 		if !w.faultFree && w.chance(5) {
 			return // the leader died
@@ -132,7 +131,7 @@ func spread(v *catalog.View) (low, high int, good bool) {
 // checkConverged checks that a cluster that has converged is as it should be.
 func (w *simCluster) checkConverged() {
 	v := w.now()
-	if plan := placement.Plan(v); len(plan) > 0 {
+	if plan := noConditions.Plan(v); len(plan) > 0 {
 		w.fail("planned after convergence: %s", formatChanges(plan))
 	}
 	if low, high, good := spread(v); !good || high-low > 1 {

@@ -29,7 +29,7 @@ func zonedCluster(replication uint64, zones string, keyspaces int) *catalog.View
 	}
 
 	v.Upgraded, v.Groups = true, []catalog.Group{group(0, 0, all[:min(len(all), 5)], all[min(len(all), 5):]...)}
-	chooser := placement.NewChooser(v)
+	chooser := noConditions.NewChooser(v)
 	for i := range keyspaces {
 		c := chooser.Next("")
 		g := group(wire.GroupID(i+1), c.Leader, c.Voters)
@@ -293,7 +293,7 @@ func TestMovesToANodeThatIsDownBlockNoOthers(t *testing.T) {
 		Generation: 1,
 		State:      catalog.NodeActive,
 	})
-	for _, c := range placeCommands(placement.Plan(v)) { // they begin, and never end
+	for _, c := range placeCommands(noConditions.Plan(v)) { // they begin, and never end
 		v.Groups[c.ID].Voters = c.Voters
 		v.Groups[c.ID].Learners = c.Learners
 		v.Groups[c.ID].Leader = c.Leader
@@ -369,10 +369,10 @@ func BenchmarkPlanWithZones(b *testing.B) {
 	settled := zonedCluster(3, string(zones), 10_000)
 	converge(b, settled, placement.Conditions{})
 	for name, plan := range map[string]func(){
-		"crowded": func() { placement.PlanBulk(fresh, placement.BulkIfLarge) },
+		"crowded": func() { noConditions.PlanBulk(fresh, placement.BulkIfLarge) },
 		"content": func() {
-			placement.PlanBulk(settled, placement.BulkIfLarge)
-			placement.Plan(settled)
+			noConditions.PlanBulk(settled, placement.BulkIfLarge)
+			noConditions.Plan(settled)
 		},
 		"dead": func() { placement.Conditions{Down: ids{1}, Overdue: ids{1}}.PlanBulk(settled, placement.BulkIfLarge) },
 	} {

@@ -65,10 +65,6 @@ func (o AdminOp) row() *ops.Op { return ops.Admin(uint8(o)) }
 // Action returns the words that name the operation in error messages.
 func (o AdminOp) Action() string { return o.row().Action }
 
-// Repeatable reports whether doing the operation twice is harmless, so that an attempt whose
-// outcome is unknown may be repeated.
-func (o AdminOp) Repeatable() bool { return o.row().Repeatable() }
-
 // Local reports whether the operation must be sent to the node that Admin.Node names. The other
 // operations may be sent to any node.
 func (o AdminOp) Local() bool { return o.row().Has(ops.AtNode) }

@@ -24,6 +24,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/format/etcdfield"
 	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/host/steward"
@@ -289,7 +290,7 @@ func (w *world) wantRevocable() {
 	name := w.staying[0]
 	leaked := w.issue(name)
 	must(w.t, w.putWith(leaked, 1, name))
-	must(w.t, admintest.Of(w.host()).RevokeCertificate(w.t.Context(), leaked.Certificates[0].Leaf))
+	must(w.t, admintest.Of(w.host()).Revoke(w.t.Context(), certauth.RevocationOf(leaked.Certificates[0].Leaf)))
 	time.Sleep(time.Second) // the other nodes apply the revocation after the call has returned
 	w.wantOnly(name, w.issue(name), leaked)
 }

@@ -86,7 +86,7 @@ func (s *Sim) createOrDeleteGroup() {
 	known, found := member.catalog.FindGroup(g)
 	_, importing := member.catalog.FindImport(g)
 	var c catalog.Change
-	voters := placement.NewChooser(&member.catalog).Next("").Voters
+	voters := placement.Conditions{}.NewChooser(&member.catalog).Next("").Voters
 	exists := found && !known.Deleted
 	onlyForImports := int(g) > s.plan.Groups+s.plan.Spare
 	switch {

@@ -9,6 +9,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/format/level"
 	"flotilla/internal/inside"
 	"flotilla/internal/testutil/testenv"
@@ -28,7 +29,7 @@ func TestRevokedCertificateEntersNoRestoredCluster(t *testing.T) {
 		a.openAll()
 		revoked := a.source(2)
 		check(t, a.hosts[1].Admin().FinalizeUpgrade(ctx))
-		check(t, inside.Admin(a.hosts[1]).RevokeCertificate(ctx, revoked.Current().Certificate.Leaf))
+		check(t, inside.Admin(a.hosts[1]).Revoke(ctx, certauth.RevocationOf(revoked.Current().Certificate.Leaf)))
 		path, _ := a.save()
 		a.closeAll()
 
@@ -56,7 +57,7 @@ func TestRevokedCertificateEntersNoRestoredCluster(t *testing.T) {
 		b.awaitReady(2)
 
 		third := b.source(3)
-		check(t, inside.Admin(b.hosts[1]).RevokeCertificate(ctx, third.Current().Certificate.Leaf))
+		check(t, inside.Admin(b.hosts[1]).Revoke(ctx, certauth.RevocationOf(third.Current().Certificate.Leaf)))
 		members := []string{b.addrs[1], b.addrs[2]}
 		b.addrs[3] = "127.1.10.3:7400"
 		cfg = b.config(3)

@@ -61,7 +61,7 @@ func TestNotReadyWhileAGroupCannotRebuild(t *testing.T) {
 			listed := slices.ContainsFunc(v.Topology.Nodes, func(n catalog.Node) bool {
 				return n.State == catalog.NodeListed
 			})
-			return !listed && v.Groups[0].Settled() && v.Groups[1].Settled() && len(placement.Plan(v)) == 0
+			return !listed && v.Groups[0].Settled() && v.Groups[1].Settled() && len(placement.Conditions{}.Plan(v)) == 0
 		})
 		g, _ := c.hosts[1].View().FindGroup(1)
 		lost, left, down := g.Voters[0], g.Voters[1], g.Voters[2]

@@ -18,6 +18,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/testutil/admintest"
 	"flotilla/internal/testutil/etcdcaller"
 	"flotilla/quictransport/pki"
@@ -175,7 +176,7 @@ func TestTheBrowserRefusesWhoHasLostAccessAndIsAudited(t *testing.T) {
 		wantError(t, admin.Lifecycle.SetSuspended(ctx, "a", true), nil)
 		refused(etcdcaller.Browse(s, "a/keys", "", withCertificate), "suspended")
 		refused(etcdcaller.Browse(s, "a/history?key=secret", "", withCertificate), "suspended")
-		wantError(t, admin.RevokeCertificate(ctx, leaf), nil)
+		wantError(t, admin.Revoke(ctx, certauth.RevocationOf(leaf)), nil)
 		refused(etcdcaller.Browse(s, "default/keys", "", withCertificate), "was revoked")
 		wantError(t, log.Close(), nil)
 		want := []string{

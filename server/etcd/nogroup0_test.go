@@ -49,7 +49,7 @@ func TestKeyspacesAreServedWithoutGroup0(t *testing.T) {
 		}
 
 		eventuallyEquals(t, nil, func() error {
-			return inside.Admin(host).RevokeCertificate(ctx, leaked.Certificates[0].Leaf)
+			return inside.Admin(host).Revoke(ctx, certauth.RevocationOf(leaked.Certificates[0].Leaf))
 		})
 		for id := range flotilla.NodeID(7) {
 			if c.Node(id) != nil {

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/host/steward"
 	"flotilla/internal/testutil/admintest"
 	"flotilla/quictransport/pki"
@@ -64,7 +65,7 @@ func TestRevokedCertificatesLoseTheirConnections(t *testing.T) {
 		unaffected := mustValue(idleStream(ctx, c.Dial(1, "a", etcdtest.WithTLS(kept))))
 		for _, conf := range []*tls.Config{c.ClientTLS(tenant), c.ForeignTLS(ca, "app")} {
 			stream := mustValue(idleStream(ctx, c.Dial(1, "a", etcdtest.WithTLS(conf))))
-			wantError(t, admin.RevokeCertificate(ctx, conf.Certificates[0].Leaf), nil)
+			wantError(t, admin.Revoke(ctx, certauth.RevocationOf(conf.Certificates[0].Leaf)), nil)
 			eventually(t, func() bool { return sendKeepAlive(stream) != nil })
 			wantCode(
 				t,

@@ -43,13 +43,6 @@ var (
 	leadService = peerrpc.NewService("flotilla.recovery.lead", peerrpc.Record[Order](&codec), peerrpc.Empty)
 )
 
-// ConnectedAt returns the peers that a node is connected to. It changes nothing there, but costs
-// the node a look at each of its replicas.
-func ConnectedAt(ctx context.Context, via peerrpc.Caller, node wire.NodeID) ([]wire.NodeID, error) {
-	report, err := reportService.Call(ctx, via, node, peerrpc.None{})
-	return report.Connected, err
-}
-
 // Serve registers the handlers with which s answers the calls that Plan, Run and Groups make to
 // each survivor.
 func (s *Survivor) Serve(server peerrpc.Server) {

@@ -2,7 +2,6 @@ package steward
 
 import (
 	"context"
-	"crypto/x509"
 	"fmt"
 	"math"
 	"slices"
@@ -15,26 +14,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// RevokeCertificate makes all nodes refuse a client's certificate, and close the connections that
-// have shown it. The certificate may be from the cluster's CA, or from a CA that a keyspace trusts.
-// See Revoke for the errors.
+// Revoke makes all nodes refuse the certificates that r covers, and close the connections that have
+// shown them. They may be from the cluster's CA, or from a CA that a keyspace trusts.
 //
 // A revocation is an entry in the catalog. It covers either one certificate, or all certificates
 // that were issued for a keyspace's name up to its time At. The catalog has a list with a limited
 // number of places for revocations. Those of keyspaces' names are in a separate, larger table.
 // Package certauth also keeps records of its own in the list, such as the names of deleted
 // keyspaces. These take up places, but revoke nothing.
-func (a *Admin) RevokeCertificate(ctx context.Context, c *x509.Certificate) error {
-	if c.IsCA {
-		return badRequest("%.100q is a CA: use `flotilla keyspace distrust`, or replace the cluster's CA", c.Subject)
-	}
-	return a.Revoke(ctx, certauth.RevocationOf(c))
-}
-
-// Revoke is like RevokeCertificate, but takes a revocation: of one serial number, or of all
-// certificates that have been issued for a keyspace's name so far. The caller must set r.Kind and
-// r.Name. r.Until is when those certificates expire, and zero stands for the expiry of the
-// cluster's CA. A certificate that is issued after the call has returned stays valid.
+//
+// The caller must set r.Kind and r.Name. r.Until is when the certificates expire, and zero stands
+// for the expiry of the cluster's CA. A certificate that is issued after the call has returned
+// stays valid.
 //
 // If the certificate is known to be that of a node in the cluster, the call is refused with
 // CodeUnsafe, and the node must be removed first. The call is safe to repeat.

@@ -3,6 +3,7 @@ package aside
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
@@ -129,7 +130,7 @@ func TestFoldersKeepTheirFilesApart(t *testing.T) {
 			if f := folders[0]; f.Why != Superseded || time.Since(f.At).Abs() > time.Hour {
 				t.Errorf("the record is %+v", f.Record)
 			}
-			if more := folders[1].Size() - folders[0].Size(); more != int64(len(files)) {
+			if more := sizeOf(folders[1]) - sizeOf(folders[0]); more != int64(len(files)) {
 				t.Errorf("the second folder has %d bytes more, want one for each of %d files", more, len(files))
 			}
 		})
@@ -219,7 +220,7 @@ func TestDiscardedNumberIsNeverUsedAgain(t *testing.T) {
 			resume(t, dir)
 			wantNumbers(t, dir)
 			wantFiles(t, dir, "second")
-			if left := (Folder{Path: place{dir, 1, discarded}.path()}).Size(); left != 0 {
+			if left := sizeOf(Folder{Path: place{dir, 1, discarded}.path()}); left != 0 {
 				t.Errorf("%d bytes are left", left)
 			}
 
@@ -295,4 +296,26 @@ func TestAFolderThatIsBeingLinkedCountsAsInterrupted(t *testing.T) {
 	if Interrupted(dir) {
 		t.Error("a whole folder counts as interrupted")
 	}
+}
+
+// sizeOf returns the bytes in the folder's files, including those on other volumes. It visits every
+// file, and leaves out what it cannot read.
+func sizeOf(f Folder) (bytes int64) {
+	parts, _ := os.ReadDir(f.Path)
+	for _, part := range parts {
+		path, err := filepath.EvalSymlinks(filepath.Join(f.Path, part.Name()))
+		if err != nil {
+			continue
+		}
+		_ = filepath.WalkDir(path, func(_ string, e fs.DirEntry, err error) error {
+			if err != nil || !e.Type().IsRegular() {
+				return nil
+			}
+			if info, err := e.Info(); err == nil {
+				bytes += info.Size()
+			}
+			return nil
+		})
+	}
+	return bytes
 }

@@ -115,28 +115,6 @@ func Find(dataDir string, number int) (Folder, error) {
 	return p.folder(), nil
 }
 
-// Size returns the bytes in the folder's files, including those on other volumes. It visits every
-// file, and leaves out what it cannot read.
-func (f Folder) Size() (bytes int64) {
-	parts, _ := os.ReadDir(f.Path)
-	for _, part := range parts {
-		path, err := filepath.EvalSymlinks(filepath.Join(f.Path, part.Name()))
-		if err != nil {
-			continue
-		}
-		_ = filepath.WalkDir(path, func(_ string, e fs.DirEntry, err error) error {
-			if err != nil || !e.Type().IsRegular() {
-				return nil
-			}
-			if info, err := e.Info(); err == nil {
-				bytes += info.Size()
-			}
-			return nil
-		})
-	}
-	return bytes
-}
-
 // begin durably creates an empty folder with the next number.
 func begin(dataDir string, s stage) (place, error) {
 	naming.Lock()

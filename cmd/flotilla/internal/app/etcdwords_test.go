@@ -87,7 +87,7 @@ func TestDeletedCommandsNameTheirReplacement(t *testing.T) {
 		"scan a":                      "flotilla kv scan",
 		"snapshot restore a --data b": "flotilla cluster restore --from FILE",
 		"help snapshot restore":       "flotilla keyspace import",
-		"backup assemble a":           "flotilla cluster restore --from PLACE",
+		"backup assemble a":           "flotilla cluster restore --from LOCATION",
 		"group recover --dry-run":     "flotilla cluster recover",
 	} {
 		if got := refusal(t, line); !strings.Contains(got, want) {

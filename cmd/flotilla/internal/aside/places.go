@@ -10,6 +10,7 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/status/serving"
 	"flotilla/internal/host/replica/kept"
+	"flotilla/internal/operator/purge"
 	"flotilla/internal/util/textutil"
 	"flotilla/raft/wire"
 )
@@ -52,32 +53,6 @@ func (p *Places) OfDeleted() (all []string) {
 	return append(all, p.gaps...)
 }
 
-// Subject is a keyspace whose data is looked for.
-type Subject struct {
-	// Name is the name by which the operator has called it, and OwnName the one under which the
-	// backup has it.
-	Name, OwnName string
-	// Group and Tenant say which of the keyspaces of that name is meant. Tenant stands for all
-	// groups of a tenant, and wins unless it is 0. Both are 0 if that is not known.
-	Group  wire.GroupID
-	Tenant uint64
-	// Owner is the tenant id of the keyspace even if only its group is meant, or 0.
-	Owner uint64
-	// Lineage is the id by which the other site knows Owner, or 0.
-	Lineage uint64
-}
-
-// Purge returns the command that removes the data of s from the backup, with further flags.
-func (s Subject) Purge(flags ...string) textutil.Command {
-	command := textutil.Command{"flotilla", "backup", "purge", s.OwnName}
-	if s.Tenant != 0 {
-		command = append(command, "--tenant", fmt.Sprintf("%016x", s.Tenant))
-	} else if s.Group != 0 {
-		command = append(command, "--group", fmt.Sprint(s.Group))
-	}
-	return append(command, flags...)
-}
-
 // BeforeDeletion finds the places of keyspaces that are about to be deleted. It must be called
 // before that, while the nodes can still tell the names of their groups. It never fails, since a
 // node that is down must not keep a tenant from being deleted.
@@ -118,14 +93,14 @@ func BeforeDeletion(c connect.Connection, names []string) *Places {
 
 // describe says which keyspaces have the names now. One that is set aside stands only for its
 // group, because its tenant may live on.
-func describe(c connect.Connection, names []string, byTenant bool) (subjects []Subject) {
+func describe(c connect.Connection, names []string, byTenant bool) (subjects []purge.Subject) {
 	var present map[string]declared.Actual
 	if state, err := declared.Read(c.BaseCtx, connect.PerRequest{Connection: c}, names...); err == nil {
 		present = state.Keyspaces
 	}
 	setAside := c.SetAsideAmong(names)
 	for _, name := range names {
-		s := Subject{Name: name, OwnName: name, Group: present[name].Group, Owner: present[name].Tenant}
+		s := purge.Subject{Name: name, OwnName: name, Group: present[name].Group, Owner: present[name].Tenant}
 		s.Lineage = present[name].Lineage
 		if k, found := setAside[name]; found {
 			_, s.OwnName = serving.StageOf(k)
@@ -143,7 +118,7 @@ func describe(c connect.Connection, names []string, byTenant bool) (subjects []S
 
 // AfterPurge finds the places of a keyspace whose groups were removed from the backup. c has no
 // Client if the backup was read without its cluster. otherTimelines are those at the purged place.
-func AfterPurge(c connect.Connection, s Subject, groups []wire.GroupID, otherTimelines, place []string) (sentences []string) {
+func AfterPurge(c connect.Connection, s purge.Subject, groups []wire.GroupID, otherTimelines, place []string) (sentences []string) {
 	var left ops.LeftTimelines
 	if c.Client == nil {
 		unasked := "no node was asked, and one may have set data of " + s.Name + " aside: see `flotilla aside list`"
@@ -151,8 +126,8 @@ func AfterPurge(c connect.Connection, s Subject, groups []wire.GroupID, otherTim
 	} else {
 		left = askForLeftTimelines(c)
 		p := find(c, ops.AsideQuery{Keyspaces: []string{s.Name}, Groups: groups})
-		p.addNamesakes(c, []Subject{s})
-		p.addLeftTimelines(left, []Subject{s}, true)
+		p.addNamesakes(c, []purge.Subject{s})
+		p.addLeftTimelines(left, []purge.Subject{s}, true)
 		sentences = p.of(s.Name)
 	}
 
@@ -182,11 +157,11 @@ func askForLeftTimelines(c connect.Connection) ops.LeftTimelines {
 
 // addLeftTimelines adds a sentence for each timeline that the backup has left. Nothing expires
 // there, and no catalog there has the deletion, so the purge needs --force.
-func (p *Places) addLeftTimelines(left ops.LeftTimelines, subjects []Subject, hasBackup bool) {
+func (p *Places) addLeftTimelines(left ops.LeftTimelines, subjects []purge.Subject, hasBackup bool) {
 	for _, l := range left.Timelines {
 		where := "former location " + l.Location.Location
 		if l.AtPresentLocation {
-			where = "earlier life " + l.Timeline
+			where = "earlier timeline " + l.Timeline
 		}
 		flags := []string{"--from", l.Location.Location}
 		if l.Location.Endpoint != "" {
@@ -198,13 +173,13 @@ func (p *Places) addLeftTimelines(left ops.LeftTimelines, subjects []Subject, ha
 		for _, s := range subjects {
 			next := fmt.Sprintf("`%s`", s.Purge(append(flags, "--force")...))
 			if l.AtPresentLocation && s.Tenant == 0 {
-				next = s.lookInEarlierTimeline(flags)
+				next = lookInEarlierTimeline(s, flags)
 			}
 			p.add(s.Name, "the backup's %s may still have the data, and nothing expires there: %s", where, next)
 		}
 	}
 	if hasBackup && !left.HasListed {
-		p.addGap("if the backup has earlier lives, those may still have the data: see `flotilla backup lives`")
+		p.addGap("if the backup has earlier timelines, those may still have the data: see `flotilla backup lives`")
 	}
 	if hasBackup && !left.KnowsAllLocations {
 		p.addGap(unknownPlaces)
@@ -214,7 +189,7 @@ func (p *Places) addLeftTimelines(left ops.LeftTimelines, subjects []Subject, ha
 // lookInEarlierTimeline is the advice for a subject that is known only by its group. A restored
 // cluster gives out the ids of groups anew, so in an earlier timeline that id may be another
 // tenant's. flags select that timeline.
-func (s Subject) lookInEarlierTimeline(flags []string) string {
+func lookInEarlierTimeline(s purge.Subject, flags []string) string {
 	look := slices.Concat(textutil.Command{"flotilla", "backup", "list", s.OwnName}, flags)
 	advice := fmt.Sprintf("see `%s`; its groups have other ids", look)
 	if s.Owner != 0 && s.Name == s.OwnName {
@@ -225,7 +200,7 @@ func (s Subject) lookInEarlierTimeline(flags []string) string {
 
 // addNamesakes adds a sentence for each keyspace that has had the name of a subject. An operator
 // who erases a tenant deletes what is named here, so it says which ones are not that tenant's.
-func (p *Places) addNamesakes(c connect.Connection, subjects []Subject) {
+func (p *Places) addNamesakes(c connect.Connection, subjects []purge.Subject) {
 	if len(p.namesakes) == 0 {
 		return
 	}

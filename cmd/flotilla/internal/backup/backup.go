@@ -22,20 +22,12 @@ import (
 	"flotilla/internal/admin/status/selection"
 	"flotilla/internal/admin/status/serving"
 	"flotilla/internal/format/stage"
-	"flotilla/internal/util/syncutil"
+	"flotilla/internal/operator/backupcheck"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
 
 	"github.com/urfave/cli/v2"
 )
-
-// shippingTimeout is how long a command waits for a keyspace's leader to ship (upload) its latest
-// changes to the backup. The leader ships in rounds, and one round is usually enough.
-const shippingTimeout = 12 * time.Second
-
-// surveyAge is the assumed age of a survey, the status that is collected from all nodes. A
-// keyspace's unshipped changes are that much older than the survey says.
-const surveyAge = time.Second
 
 // Command returns "flotilla backup", whose subcommands set up and examine the continuous backup.
 // That backup has full copies of each keyspace (bases) and the changes that follow them, so that a
@@ -44,14 +36,14 @@ const surveyAge = time.Second
 // The subcommands that read the backup also work without a cluster. withBackup (source.go) then
 // gives them a Connection whose Client is nil.
 func Command(sh *shell.Shell) *cli.Command {
-	const from = "the backup's `PLACE`, a directory or s3://BUCKET/PREFIX; then no cluster is needed (default: the cluster's)"
+	const from = "the backup's `LOCATION`, a directory or s3://BUCKET/PREFIX; then no cluster is needed (default: the cluster's)"
 	return &cli.Command{
 		Name: "backup", Usage: "back up all keyspaces continuously, to a directory or to S3",
 		Subcommands: append([]*cli.Command{
 			{
 				Name: "configure", Usage: "start the continuous backup, or change its settings; an omitted flag keeps its value",
 				Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, append(s3Flags("at each node"),
-					cmdline.Text("to", "", "the `PLACE`: a directory that all nodes share, or s3://BUCKET/PREFIX"),
+					cmdline.Text("to", "", "the `LOCATION`: a directory that all nodes share, or s3://BUCKET/PREFIX"),
 					cmdline.Text("encrypt-to", "", "public `KEY[,KEY]` of age; any of their private keys opens the backup"),
 					cmdline.Text("keep", "", "how far back a keyspace can be restored, a `DURATION` (at first: 30d)"),
 					cmdline.Text("every", "", "the longest `DURATION` between saves of a large group of kv (at first: 1h)"),
@@ -83,7 +75,7 @@ func Command(sh *shell.Shell) *cli.Command {
 			},
 			{
 				Name:  "lives",
-				Usage: "list the timelines at a backup location; a restore or a recovery of a cluster starts a new one, also called a life",
+				Usage: "list the timelines at a backup location, for --life; a restore or a recovery of a cluster starts a new one",
 				Flags: connect.FlagsWithTimeoutHelp(
 					connect.TransferTimeoutHelp,
 					append(s3Flags("on this machine"), cmdline.Text("from", "",
@@ -206,7 +198,7 @@ type listedSpan struct {
 func backupList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	name := readOptionalName(s)
 	return withBackup(ctx, sh, s, func(c connect.Connection, r *backup.Reader) error {
-		runningKeyspaces, clusterHasAny := surveyName(c, name)
+		runningKeyspaces, clusterHasAny := clusterOf(c).SurveyName(c.BaseCtx, name)
 		listing, endListing := ShowListing(c.BaseCtx, sh)
 		spans, err := r.List(listing, name)
 		endListing()
@@ -256,7 +248,7 @@ func describeSpan(
 ) (line listedSpan, note string) {
 	line = listedSpan{Span: span}
 	k := running[span.Group] // zero if the cluster has no such group
-	shippedMore := k.Name == span.Name && missingObjects(k, span.ToRevision) != nil
+	shippedMore := k.Name == span.Name && backupcheck.MissingObjects(k, span.ToRevision) != nil
 	goneFromCluster := clusterHasAny && k.Name == ""
 	switch {
 	case span.Gap:
@@ -339,7 +331,7 @@ func liveHashes(c connect.Connection, name string, cluster wire.ClusterID) map[w
 		}
 	}
 	hashes := hashKeyspaces(c.BaseCtx, wanted, c.HashKeyspace)
-	awaitShipping(c, name, time.Now())
+	clusterOf(c).AwaitShipping(c.BaseCtx, name, time.Now())
 	return hashes
 }
 
@@ -393,40 +385,6 @@ func canBeCompared(k protocol.KeyspaceStatus) bool {
 	return k.Backup != nil && serving.HasLeader(k.State)
 }
 
-// awaitShipping waits, for at most shippingTimeout, until the backup has the changes that were made
-// before the time at. An empty name means all keyspaces. It returns the last status that it read of
-// the keyspaces.
-func awaitShipping(c connect.Connection, name string, at time.Time) map[wire.GroupID]protocol.KeyspaceStatus {
-	for began := time.Now(); ; {
-		runningKeyspaces, pending := runningKeyspaces(c, name), false
-		for _, k := range runningKeyspaces {
-			pending = pending || ((name == "" || k.Name == name) && willShip(k, at))
-		}
-		if !pending || time.Since(began) > shippingTimeout || syncutil.Sleep(c.BaseCtx, 500*time.Millisecond) != nil {
-			return runningKeyspaces
-		}
-	}
-}
-
-// willShip reports whether keyspace k has changes from before the time at that are not yet in the
-// backup, and are expected to arrive.
-func willShip(k protocol.KeyspaceStatus, at time.Time) bool {
-	if k.Backup != nil {
-		return lagsBehind(k.Backup, at.Add(surveyAge)) && k.Backup.Error == ""
-	}
-	// The keyspace reports no backup. Its leader may not have heard of the backup yet, which is
-	// worth waiting for if the group is healthy. But a keyspace with a temporary name is not waited
-	// for: a restore has replaced it, or is still filling it.
-	return hasHealthyGroup(k) && !serving.IsSetAside(k)
-}
-
-// lagsBehind reports whether a keyspace's backup lacks changes from before the time at.
-// b.BehindSeconds is the age of the oldest change that is not shipped. If it is 10, for example,
-// the result is true for any time within the last 10 seconds.
-func lagsBehind(b *protocol.KeyspaceBackup, at time.Time) bool {
-	return b != nil && b.BehindSeconds > 0 && b.BehindSeconds >= time.Since(at).Seconds()
-}
-
 // verifiedSpan is the JSON form of a line of backup verify.
 type verifiedSpan struct {
 	backup.Verdict
@@ -447,7 +405,7 @@ func backupVerify(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 
 	return withBackup(ctx, sh, s, func(c connect.Connection, r *backup.Reader) error {
 		live := liveHashes(c, name, r.Cluster())
-		runningKeyspaces, clusterHasAny := surveyName(c, name)
+		runningKeyspaces, clusterHasAny := clusterOf(c).SurveyName(c.BaseCtx, name)
 		tally := verifyTally{
 			sh:            sh,
 			mode:          c.Mode,
@@ -519,7 +477,7 @@ func (t *verifyTally) report(v backup.Verdict) {
 // checkReached reports a failure if the cluster has shipped the keyspace k, whose group is id,
 // further than the backup reaches.
 func (t *verifyTally) checkReached(id wire.GroupID, k protocol.KeyspaceStatus) {
-	if err := missingObjects(k, t.reached[id]); err != nil {
+	if err := backupcheck.MissingObjects(k, t.reached[id]); err != nil {
 		span := backup.Span{Name: k.Name, Group: id, ToRevision: t.reached[id]}
 		t.report(backup.Verdict{Span: span, Err: err})
 	}
@@ -555,17 +513,6 @@ func (t *verifyTally) result() error {
 			len(t.failures), t.verdicts, t.failures[0]),
 		advice,
 	)
-}
-
-// missingObjects returns an error if the cluster reports that it has shipped keyspace k beyond
-// reached, the last revision that was found in the backup. The newest objects have then been lost,
-// which the backup alone cannot show.
-func missingObjects(k protocol.KeyspaceStatus, reached int64) error {
-	if k.Backup == nil || k.Backup.Revision <= reached {
-		return nil
-	}
-	return fmt.Errorf("%w: the cluster has backed up keyspace %s up to revision %d, but the objects after revision %d are missing",
-		backup.ErrNoMoment, k.Name, k.Backup.Revision, reached)
 }
 
 // describeVerification returns the line that "backup verify" prints for v. v.Bytes is 0 if nothing
@@ -607,9 +554,4 @@ func describeVerification(v backup.Verdict) string {
 func LagUnknown(k protocol.KeyspaceStatus) bool {
 	leaderless := k.State == protocol.GroupLeaderless || k.State == protocol.GroupElecting
 	return leaderless && k.Backup != nil && k.Backup.BehindSeconds == 0
-}
-
-// hasHealthyGroup reports whether k's group has a leader, all its voters, and no lagging replica.
-func hasHealthyGroup(k protocol.KeyspaceStatus) bool {
-	return serving.HasLeader(k.State) && k.State != protocol.GroupShort && k.State != protocol.GroupLagging
 }

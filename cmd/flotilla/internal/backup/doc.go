@@ -7,24 +7,16 @@
 //	configure.go        changes its settings, and keeps those that are omitted
 //	guards.go           says what a change of its settings gives up, and refuses a slip
 //	source.go           finds and opens the backup that a command reads
-//	timelines.go            lists the timelines (histories) in a backup, and finds the cluster's own
+//	timelines.go        lists the timelines in a backup, and suggests another one
 //	settle.go           lists and settles the writes that only an earlier timeline has
 //	running.go          asks the cluster about the keyspaces that the backup is compared with
 //	verifyahead.go      fails a verified backup that is ahead of a running keyspace
 //	verifylag.go        says how far a verified backup is behind the running keyspaces
-//	deleted.go          finds the deletions that the backup has lost
+//	deleted.go          fails a verified backup that has lost a deletion
 //	listing.go          shows the progress of a long listing
-//	purge.go            removes a deleted keyspace from the backup
-//	purgechoice.go      which keyspaces of a name a purge takes, and what it advises for the rest
-//	purgeremnants.go    the places that keep a purge from being complete, and its verdict
-//	purgesearch.go      the search for those, and whose data a repeated purge looks for
-//	purgecopies.go      finds the copies among them, here and in other clusters
-//	purgeversions.go    finds the noncurrent versions in the bucket
-//	purgeguard.go       refuses a forced purge while the cluster has the keyspace
-//	restore.go          keyspace restore; see flotilla/internal/operator/keyspacerestore
-//	restoreend.go       refuses a last state that lacks writes of a replaced or deleted keyspace
+//	purge.go            backup purge; see flotilla/internal/operator/purge
+//	restore.go          keyspace restore; see flotilla/internal/operator/restorepoint and keyspacerestore
 //	restoreconfirm.go   says what a restore changes, and asks for confirmation
-//	restoreusers.go     reads a deleted keyspace's last Auth, and advises on the users of a restore
 //	past.go             which tenant's past is read, and how far the backup reaches
 //	pastchanges.go      what some revisions have changed, for an undo
 //	times.go            reads the times that commands take

@@ -22,7 +22,7 @@ import (
 
 // pastCommands returns "flotilla backup history" and "flotilla backup get".
 func pastCommands(sh *shell.Shell) []*cli.Command {
-	const from = "the backup's `PLACE`, a directory or s3://BUCKET/PREFIX; a cluster is then asked only whose NAME is, if one answers (default: the cluster's)"
+	const from = "the backup's `LOCATION`, a directory or s3://BUCKET/PREFIX; a cluster is then asked only whose NAME is, if one answers (default: the cluster's)"
 	group := func() cli.Flag {
 		return cmdline.Text("group", "", "read the keyspace with this group `ID`, even if it was another tenant's (default: the present tenant's)")
 	}

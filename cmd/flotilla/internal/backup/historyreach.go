@@ -56,7 +56,7 @@ func (x *past) endOf(h *backup.KeyHistory, until time.Time, shipped shipping) (e
 			end.isEarly = mayHaveMore(kept, h.Revision)
 		} else if err == nil {
 			var unsaved []catalog.Group
-			unsaved, err = unsavedDeletions(x.Connection, x.reader, h.Group)
+			unsaved, err = clusterOf(x.Connection).UnsavedDeletions(x.BaseCtx, x.reader, h.Group)
 			end.isEarly = len(unsaved) > 0
 		}
 	}

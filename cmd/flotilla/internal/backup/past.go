@@ -21,6 +21,7 @@ import (
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/status/serving"
+	"flotilla/internal/operator/backupcheck"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
@@ -101,9 +102,9 @@ func (x *past) describe(c connect.Connection) error {
 // open sets x.reader, and calls fn.
 func (x *past) open(ctx context.Context, source backup.Source, fn func(*past) error) (err error) {
 	x.reader, err = openNamedOrOwnBackup(ctx, x.Connection, source)
-	if errors.Is(err, errNoBackup) {
-		return exit.New(exit.Precondition, fmt.Errorf("%w, which is where the past of keys is kept", errNoBackup),
-			"start one with 'flotilla backup configure --to PLACE', or name one with --from; "+
+	if errors.Is(err, backupcheck.ErrNoBackup) {
+		return exit.New(exit.Precondition, fmt.Errorf("%w, which is where the past of keys is kept", backupcheck.ErrNoBackup),
+			"start one with 'flotilla backup configure --to LOCATION', or name one with --from; "+
 				"until the next compaction, 'flotilla etcd get KEY --rev N' and 'flotilla etcd watch KEY --rev N' show earlier values")
 	} else if err != nil {
 		return err
@@ -262,7 +263,7 @@ func (x *past) awaitShipping(m backup.Moment) (s shipping) {
 		if s.at.IsZero() && serving.HasLeader(s.status.State) && s.status.Measured {
 			s.revision, s.at = s.status.Revision, asked
 		}
-		if !s.isWorthWaiting(m) || time.Since(began) > shippingTimeout || syncutil.Sleep(x.BaseCtx, 200*time.Millisecond) != nil {
+		if !s.isWorthWaiting(m) || time.Since(began) > backupcheck.ShippingTimeout || syncutil.Sleep(x.BaseCtx, 200*time.Millisecond) != nil {
 			return s
 		}
 	}
@@ -272,10 +273,10 @@ func (x *past) awaitShipping(m backup.Moment) (s shipping) {
 func (s shipping) isWorthWaiting(m backup.Moment) bool {
 	switch b := s.status.Backup; {
 	case b == nil:
-		return willShip(s.status, time.Now())
+		return backupcheck.WillShip(s.status, time.Now())
 	case b.Error != "" || (m.Revision != 0 && b.Revision >= m.Revision):
 		return false
-	case !m.Time.IsZero() && b.Shipped.After(m.Time.Add(shippingTimeout)):
+	case !m.Time.IsZero() && b.Shipped.After(m.Time.Add(backupcheck.ShippingTimeout)):
 		return false
 	default:
 		return b.Revision < s.revision
@@ -297,7 +298,7 @@ func (s shipping) complete(group wire.GroupID, revision int64, recorded time.Tim
 	if group != s.status.Group {
 		return recorded, nil
 	}
-	if err := missingObjects(s.status, revision); err != nil {
+	if err := backupcheck.MissingObjects(s.status, revision); err != nil {
 		return recorded, exit.New(exit.Corrupt, err, "'flotilla backup verify' shows what is intact")
 	}
 	if s.isAllIn(group, revision) && s.at.After(recorded) {

@@ -19,11 +19,12 @@ import (
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/status/selection"
 	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/format/state"
+	"flotilla/internal/operator/backupcheck"
 	"flotilla/internal/operator/keyspacerestore"
+	"flotilla/internal/operator/restorepoint"
 	"flotilla/internal/util/textutil"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
@@ -84,10 +85,8 @@ type restoreResult struct {
 
 // restorer is one run of "keyspace restore". It reads a saved state from the continuous backup
 // (fromBackup) or from a file (fromFile), and streams it to the cluster (send). Package
-// keyspacerestore has the safety rules; restorer adds the warnings and confirmations.
-//
-// Most warnings say that the restore would lose writes. For example, the user asks for the latest
-// state, but the keyspace's leader has not yet shipped (uploaded) the last minute to the backup.
+// restorepoint chooses the state in the backup, and keyspacerestore applies the safety rules.
+// restorer prints their warnings, and asks for the confirmations.
 type restorer struct {
 	sh *shell.Shell
 	connect.Connection
@@ -105,23 +104,10 @@ type restorer struct {
 	head *state.Head
 	// past is set if the saved state need not be the keyspace's last one.
 	past *keyspacerestore.Past
-	// newestCopy is the newest state of the keyspace that the cluster itself has found in the
-	// backup. The cluster looks only if the keyspace has no quorum, or was lost in a recovery.
-	// lossWarnings are printed if an older state is restored.
-	newestCopy   ops.BackupCopy
+	// lossWarnings are the cluster's warnings that its backup holds later writes.
 	lossWarnings []string
-	// gapWarnings say that later writes may be at another place of the backup.
+	// gapWarnings say that later writes may be at another location of the backup.
 	gapWarnings []string
-	// presentTimeline is set if the user wants the latest state of whichever timeline the cluster
-	// writes to. It has the flags for reading that.
-	presentTimeline *backup.Source
-	// group is the value of --group, or 0. named has the place and the timeline that the user has
-	// given.
-	group wire.GroupID
-	named backup.Source
-	// readsOwn says that the backup is the cluster's own, and that the cluster has not lost the
-	// keyspace.
-	readsOwn bool
 }
 
 func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
@@ -147,8 +133,8 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 	}
 
 	moment, source := readMoment(s), readSource(s)
-	x.group, x.named = wire.GroupID(s.Number("group", 1, wire.MaxNumber)), source
-	if x.group != 0 && x.options.Replace {
+	group := wire.GroupID(s.Number("group", 1, wire.MaxNumber))
+	if group != 0 && x.options.Replace {
 		s.Refuse("--group needs --as, since that keyspace may be another tenant's than the last one of the name")
 	}
 	// --from names a file unless it is a bucket or a directory.
@@ -156,56 +142,26 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 	fromFile := source.URL != "" && !bucket.IsS3(source.URL) && (err != nil || !info.IsDir())
 	if fromFile && moment != (backup.Moment{}) {
 		s.Refuse("a file holds only one point in time: --at and --revision need the continuous backup")
-	} else if fromFile && x.group != 0 {
+	} else if fromFile && group != 0 {
 		s.Refuse("a file holds only one keyspace of a name: --group needs the continuous backup")
 	}
 
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		x.Connection = c
-		x.newestCopy, x.lossWarnings = c.BackupOf(x.name)
+		newest, warnings := c.BackupOf(x.name)
+		x.lossWarnings = warnings
 		if fromFile {
-			return exit.ClassifyFileError(x.fromFile(s.Text("from")))
+			return exit.ClassifyFileError(x.fromFile(s.Text("from"), source.IdentityFiles))
 		}
-
-		// A recovery of the cluster starts a new timeline, a separate history in the backup. A
-		// keyspace that has had no quorum since then is only in the earlier timeline
-		// (newestCopy.Earlier). Read that timeline, unless the user has named a backup.
-		inEarlierTimeline := x.newestCopy.Earlier && source.URL == "" && source.Cluster == "" && source.Timeline == ""
-		if inEarlierTimeline {
-			source.Timeline = x.newestCopy.Timeline
-			sh.PrintNotes([]string{
-				fmt.Sprintf("the backup has %s only in an earlier history, so life %s is read", x.name, source.Timeline),
-			})
-		}
-
-		if source.URL == "" && source.Cluster == "" && source.Timeline == "" && moment == (backup.Moment{}) {
-			x.presentTimeline = &source
-		}
-		r, err := openNamedOrOwnBackup(ctx, c, source)
-		if errors.Is(err, errNoBackup) {
-			return exit.New(exit.Precondition, err, x.noBackupHint(ctx))
-		}
-		if err != nil {
-			return err
-		}
-		defer r.Close()
-		// The running cluster ships this keyspace to the backup that is being read if that backup
-		// is its own, and it still has the keyspace.
-		x.readsOwn = !x.isLostKeyspace(r) && isOwnBackup(c, r, source)
-		clusterShips := x.group == 0 && (x.readsOwn || (inEarlierTimeline && !x.isLostKeyspace(r)))
-		return classifyBackupError(x.fromBackup(r, moment, clusterShips))
+		return x.fromBackup(ctx, restorepoint.Request{
+			Name:   x.name,
+			Group:  group,
+			Moment: moment,
+			Source: source,
+			Newest: newest,
+		})
 	})
 }
-
-// isLostKeyspace reports whether the keyspace is only in the backup (newestCopy.Only), in the
-// timeline that r reads. The cluster's catalog lacks it, so the cluster cannot say how far it is
-// shipped.
-func (x *restorer) isLostKeyspace(r *backup.Reader) bool {
-	return x.newestCopy.Only && x.newestCopy.Timeline == r.Timeline()
-}
-
-// recoverHint names the command that recovers a keyspace from a surviving replica.
-const recoverHint = "run 'flotilla cluster recover' with the nodes that are gone"
 
 // noBackupHint says what to do if the cluster has no backup to restore from.
 func (x *restorer) noBackupHint(ctx context.Context) string {
@@ -214,222 +170,100 @@ func (x *restorer) noBackupHint(ctx context.Context) string {
 	keyspaces, _ := x.Keyspaces(selection.With(ctx, selection.Names(x.name)))
 	for _, k := range keyspaces {
 		if k.Name == x.name && k.State == protocol.GroupLeaderless {
-			return hint + "; the keyspace has no leader: if its quorum is lost for good, " + recoverHint +
+			return hint + "; the keyspace has no leader: if its quorum is lost for good, " + restorepoint.RecoverHint +
 				"; if its nodes run, but no replica is intact, see 'flotilla explain majority_out_of_service'"
 		}
 	}
 	return hint
 }
 
-// survivorNotes returns a warning if a recovery would lose fewer writes than this restore. That is
-// so if the user restores the latest state while the keyspace has no leader, and a surviving
-// replica is ahead of backupRevision. The replica's node could not upload those writes.
-func survivorNotes(live protocol.KeyspaceStatus, m backup.Moment, backupRevision int64) []string {
-	if m != (backup.Moment{}) || live.State != protocol.GroupLeaderless || live.Revision <= backupRevision {
-		return nil
+// fromBackup restores the state that q selects in the continuous backup. ctx bounds only the
+// requests that locate the backup.
+func (x *restorer) fromBackup(ctx context.Context, q restorepoint.Request) error {
+	source := q.SourceToRead()
+	if q.ReadsEarlierTimeline() {
+		x.sh.PrintNotes([]string{
+			fmt.Sprintf("the backup has %s only in the earlier timeline %s, so that one is read", x.name, source.Timeline),
+		})
 	}
-	return []string{
-		fmt.Sprintf(
-			"the backup ends at revision %d, but a surviving replica has revision %d; to lose less, %s instead "+
-				"(once this restore is done, that replica is in %s-replaced-%d)",
-			backupRevision,
-			live.Revision,
-			recoverHint,
-			live.Name,
-			live.Group,
-		),
+	reader, err := openNamedOrOwnBackup(ctx, x.Connection, source)
+	if errors.Is(err, backupcheck.ErrNoBackup) {
+		return exit.New(exit.Precondition, err, x.noBackupHint(ctx))
 	}
-}
-
-// fromBackup restores the keyspace from the continuous backup to moment, or to its latest state if
-// moment is zero. clusterShips says that the running cluster writes the keyspace to this backup,
-// and so can tell whether the latest changes have been shipped.
-//
-// It waits for those changes, reads the state, checks that this is the state that the user means,
-// and sends it. The checks compare group ids: a keyspace gets a new group whenever it is restored
-// or created again, so different groups mean different keyspaces of one name.
-func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, clusterShips bool) error {
-	bar := x.sh.Progress()
-	defer bar.End()
-	shippedUpTo := cmp.Or(moment.Time, time.Now())
-	bar.Waiting("reading the backup")
-	// live is the status of the running keyspace. It stays zero unless clusterShips is set and the
-	// keyspace exists. live.Backup says how far it is shipped, and is nil if that is unknown.
-	var live protocol.KeyspaceStatus
-	if clusterShips {
-		if x.hasShippedRevision(moment.Revision) {
-			shippedUpTo = time.Time{} // no change is older than this, so nothing is waited for
-		}
-		live = x.awaitLive(shippedUpTo)
-		next, err := x.openIfTimelineChanged(reader)
-		if err != nil {
-			return err
-		} else if next != nil {
-			defer next.Close()
-			reader, live = next, x.awaitLive(time.Now())
-		}
-	}
-
-	state, err := x.readWholeState(reader, moment, live.Group)
 	if err != nil {
 		return err
 	}
-	defer state.Close()
-	// The user wants the latest state, and that is of a keyspace that was never written to.
-	if moment == (backup.Moment{}) && x.group == 0 && state.Revision == backup.EmptyRevision {
-		if err := x.refuseIfEarlierHadData(reader); err != nil {
-			return err
+	defer func() { reader.Close() }() // Reopen may replace the reader.
+
+	q.Reopen = func(ctx context.Context) (restorepoint.Backup, error) {
+		next, err := openNamedOrOwnBackup(ctx, x.Connection, source)
+		if err != nil {
+			return nil, err
 		}
+		reader.Close()
+		reader = next
+		return next, nil
 	}
-
+	q.ShowListing = func(ctx context.Context) (context.Context, func()) { return ShowListing(ctx, x.sh) }
+	bar := x.sh.Progress()
+	bar.Waiting("reading the backup")
+	point, err := restorepoint.Choose(x.BaseCtx, clusterOf(x.Connection), reader, q)
 	bar.End()
-
-	if err := x.checkAgainstLive(state, live, moment, shippedUpTo); err != nil {
-		return err
+	if err != nil {
+		return classifyBackupError(x.classifyChoiceError(reader, err))
 	}
-	earlierOnPurpose := clusterShips && moment != (backup.Moment{})
-	isNewest := state.Group == x.newestCopy.Group && state.Revision >= x.newestCopy.Revision
-	nodeCannotRead := clusterShips && x.newestCopy.Timeline == ""
-	if earlierOnPurpose || isNewest || nodeCannotRead {
-		// Drop the cluster's warnings about later writes in these cases:
-		//   - The user has chosen an earlier point on purpose.
-		//   - The state is the newest one, so there are no later writes.
-		//   - The node could not read the backup, and has warned only as a precaution. This command
-		//     has been able to read it.
+	defer point.State.Close()
+
+	x.sh.PrintNotes(point.Notes)
+	if err := x.sendPoint(point); err != nil {
+		return classifyBackupError(err)
+	}
+	// The restore is done, so this failure is only worth a note.
+	if point.Settle(x.BaseCtx, clusterOf(x.Connection)) != nil {
+		x.sh.PrintNotes([]string{
+			"if status still warns that the cluster lacks these writes, run 'flotilla backup settle " + x.name + "'",
+		})
+	}
+	return nil
+}
+
+// classifyChoiceError gives a refusal of restorepoint.Choose its exit code and next step.
+func (x *restorer) classifyChoiceError(reader *backup.Reader, err error) error {
+	const restoreLess = "nothing was changed; restore what the backup has with --revision %d"
+	if e, ok := errors.AsType[*restorepoint.ReadError](err); ok {
+		return suggestOtherTimelines(x.BaseCtx, reader, x.name, classifyInexactTime(e.Err, "--revision"))
+	}
+	if e, ok := errors.AsType[*restorepoint.EmptyError](err); ok {
+		timeline, moment := e.Earlier.Flags(e.Timeline)
+		return exit.New(exit.Precondition, e,
+			fmt.Sprintf("nothing was changed; add %s for the earlier one, or --revision %d for the empty one",
+				timeline+moment, backup.EmptyRevision))
+	}
+	if e, ok := errors.AsType[*restorepoint.NoBaseError](err); ok {
+		return exit.New(exit.Precondition, e, "see why with 'flotilla status', or give an earlier time with --at")
+	}
+	if e, ok := errors.AsType[*restorepoint.BehindError](err); ok {
+		return exit.New(exit.Precondition, e,
+			fmt.Sprintf(restoreLess, e.Revision)+"; 'flotilla status' says whether the backup is catching up")
+	}
+	if e, ok := errors.AsType[*restorepoint.LostEndError](err); ok {
+		return exit.New(exit.Corrupt, e, fmt.Sprintf(restoreLess, e.Revision))
+	}
+	return err
+}
+
+// sendPoint streams the chosen state to the cluster.
+func (x *restorer) sendPoint(point *restorepoint.Point) error {
+	state := point.State
+	x.source, x.past, x.gapWarnings = point.Source, point.Past, point.Gaps
+	if !point.HeedsNewest {
 		x.lossWarnings = nil
 	}
-	x.noteGaps(state, live, moment)
-	x.past = x.pastOfBackup(reader, moment, clusterShips)
-	if x.named.URL != "" && state.Latest {
-		// A note that cannot be read must not keep the keyspace from being restored.
-		if warning, _ := reader.Moved(x.BaseCtx); warning != "" {
-			x.warnOfGap(warning)
-		}
-	}
-	if err := x.sendState(reader, state, clusterShips); err != nil {
-		return err
-	}
-	if x.named.Timeline != "" || (moment == (backup.Moment{}) && x.presentTimeline == nil) {
-		x.settleRestored(reader, state)
-	}
-	return nil
-}
-
-// openIfTimelineChanged returns a reader of the cluster's present timeline, if that is wanted and
-// is no longer the one that was opened. The changes that were waited for have then gone to the new
-// timeline. Otherwise it returns nil.
-func (x *restorer) openIfTimelineChanged(opened *backup.Reader) (*backup.Reader, error) {
-	if x.presentTimeline == nil {
-		return nil, nil
-	}
-	ctx, cancel := context.WithTimeout(x.BaseCtx, x.Timeout)
-	defer cancel()
-	// The first timeline has no id in the settings. If they cannot be read, keep the opened
-	// timeline.
-	settings, err := x.BackupSettings(ctx)
-	if err != nil || settings.Timeline == "" || settings.Timeline == opened.Timeline() {
-		return nil, nil
-	}
-	return openNamedOrOwnBackup(ctx, x.Connection, *x.presentTimeline)
-}
-
-// hasShippedRevision reports whether the running keyspace has shipped the given revision. It is
-// false for 0, which means that the user has named no revision.
-func (x *restorer) hasShippedRevision(revision int64) bool {
-	for _, k := range runningKeyspaces(x.Connection, x.name) {
-		if k.Name == x.name && k.Backup != nil && revision > 0 && revision <= k.Backup.Revision {
-			return true
-		}
-	}
-	return false
-}
-
-// awaitLive waits a limited time until the backup has the changes made before shippedUpTo. It
-// returns the status of the running keyspace, which is zero if there is none.
-func (x *restorer) awaitLive(shippedUpTo time.Time) (live protocol.KeyspaceStatus) {
-	for _, k := range awaitShipping(x.Connection, x.name, shippedUpTo) {
-		if k.Name == x.name {
-			live = k
-		}
-	}
-	return live
-}
-
-// checkAgainstLive compares the state from the backup with the running keyspace. It refuses a state
-// that is probably not what the user means, and warns of writes that were never shipped.
-func (x *restorer) checkAgainstLive(
-	state *backup.State,
-	live protocol.KeyspaceStatus,
-	moment backup.Moment,
-	shippedUpTo time.Time,
-) error {
-	// If the state's group is not the live one, the state is of an earlier keyspace of this name.
-	// The exception is the group of x.newestCopy, which may be a later keyspace that the cluster
-	// has lost.
-	if live.Group != 0 && state.Group != live.Group && state.Group != x.newestCopy.Group {
-		if err := x.checkEarlierKeyspace(state, live, moment); err != nil {
-			return err
-		}
-	}
-	// Check a state that is the last that the backup has (state.Latest) of the live keyspace.
-	// Refuse if the cluster has shipped later revisions, whose objects must then have gone missing.
-	// Warn if later writes were never shipped.
-	if state.Latest && state.Group == live.Group && moment.Revision == 0 {
-		if err := missingObjects(live, state.Revision); err != nil {
-			return exit.New(exit.Corrupt, err, fmt.Sprintf(
-				"nothing was changed; restore what the backup has with --revision %d",
-				state.Revision,
-			))
-		}
-		x.sh.PrintNotes(survivorNotes(live, moment, state.Revision))
-		if lagsBehind(live.Backup, shippedUpTo) {
-			x.sh.PrintNotes([]string{
-				fmt.Sprintf("the backup is %.0f s behind, and ends before that time", live.Backup.BehindSeconds),
-			})
-		}
-	}
-	return nil
-}
-
-// noteGaps warns if the backup may lack writes that came after state.
-func (x *restorer) noteGaps(state *backup.State, live protocol.KeyspaceStatus, moment backup.Moment) {
-	// A Successor is a later group of this name, of which the backup has no data. It is 0 if there
-	// is none.
-	if state.Successor != 0 {
-		note := fmt.Sprintf("%s was restored or re-created after this state, and the backup has nothing of that group %d",
-			x.name, state.Successor)
-		x.sh.PrintNotes([]string{note})
-	}
-
-	if state.Absence != nil {
-		x.warnOfGap(state.Absence.Describe(x.name))
-	}
-
-	// The requested time may lie after state.Complete, the last moment for which the backup is
-	// known to be complete. Warn of that, unless the live keyspace is healthy and has itself
-	// reported how far it is shipped.
-	confirmed := state.Group == live.Group && live.Backup != nil && hasHealthyGroup(live)
-	if state.Latest && moment.Time.After(state.Complete) && !confirmed {
-		note := fmt.Sprintf("the backup of %s is known to be complete only up to %s: a write between then and the requested time would be missing",
-			x.name, state.Complete.Format(TimeLayout))
-		x.sh.PrintNotes([]string{note})
-	}
-}
-
-// warnOfGap prints a warning before the question, and keeps it for the result.
-func (x *restorer) warnOfGap(warning string) {
-	x.gapWarnings = append(x.gapWarnings, warning)
-	x.sh.PrintNotes([]string{warning})
-}
-
-// sendState streams state, which reader has read, to the cluster.
-func (x *restorer) sendState(reader *backup.Reader, state *backup.State, clusterShips bool) error {
 	// options.State says that the stream is in flotilla's format, and not a snapshot of etcd.
 	// state.Avoided has notes on damaged objects that the replay has worked around.
 	x.result = restoreResult{SavedRevision: state.Revision, Time: state.Time.UTC()}
 	x.options.State = true
 	x.result.Notes = append(x.result.Notes, state.Avoided...)
-	x.source = keyspacerestore.FromBackup(reader, x.name, state, clusterShips)
 	from, to := io.Pipe()
 	defer from.Close()
 
@@ -442,48 +276,9 @@ func (x *restorer) sendState(reader *backup.Reader, state *backup.State, cluster
 		state.Revision, x.result.Time.Format(TimeLayout)))
 }
 
-// refuseIfEarlierHadData is called if the latest state is empty. It refuses the restore if an
-// earlier keyspace of the same name had data, because the user most likely wants that one.
-func (x *restorer) refuseIfEarlierHadData(r *backup.Reader) error {
-	earlier, found, err := r.LastWritten(x.BaseCtx, x.name)
-	if err != nil || !found {
-		return err
-	}
-	timeline, moment := earlier.Flags(r.Timeline())
-	return exit.New(exit.Precondition,
-		fmt.Errorf("the last keyspace %s was never written to, but the backup has an earlier one up to revision %d",
-			x.name, earlier.Revision),
-		fmt.Sprintf("nothing was changed; add %s for the earlier one, or --revision %d for the empty one",
-			timeline+moment, backup.EmptyRevision))
-}
-
-// checkEarlierKeyspace is called if state belongs to an earlier keyspace of the same name.
-// Restoring it is right only if the live keyspace did not exist yet at m. The function either
-// refuses the restore, or prints a note.
-func (x *restorer) checkEarlierKeyspace(state *backup.State, live protocol.KeyspaceStatus, m backup.Moment) error {
-	// The earlier keyspace may have been found only because the backup lacks the live one. Refuse
-	// in the two cases where that is so:
-	//   - The user wants the latest state.
-	//   - The user wants a time that the live keyspace's backup has not reached, and nothing of
-	//     that keyspace has been shipped at all.
-	wantsLatest := m == (backup.Moment{})
-	if wantsLatest || (!m.Time.IsZero() && lagsBehind(live.Backup, m.Time) && live.Backup.Shipped.IsZero()) {
-		return exit.New(
-			exit.Precondition,
-			fmt.Errorf("the backup has no base snapshot of the keyspace that is called %s now, only of an earlier one",
-				x.name),
-			"see why with 'flotilla status', or give an earlier time with --at",
-		)
-	}
-	x.sh.PrintNotes([]string{
-		fmt.Sprintf("that time is before %s was last restored or re-created: it was group %d then",
-			x.name, state.Group),
-	})
-	return nil
-}
-
-// fromFile restores from an archive, or from a snapshot of etcd.
-func (x *restorer) fromFile(path string) error {
+// fromFile restores from an archive, or from a snapshot of etcd. identityFiles open the cluster's
+// own backup, in case the keyspace's last users must be read from it.
+func (x *restorer) fromFile(path string, identityFiles []string) error {
 	f, err := os.Open(path)
 	if err != nil {
 		return err
@@ -523,7 +318,8 @@ func (x *restorer) fromFile(path string) error {
 			return err
 		}
 		if g.Group == id {
-			x.options.State, x.past = true, &keyspacerestore.Past{LastInCluster: x.lastAuthInOwnBackup}
+			lastAuth := restorepoint.LastAuthInOwnBackup(clusterOf(x.Connection), x.name, identityFiles)
+			x.options.State, x.past = true, &keyspacerestore.Past{LastInCluster: lastAuth}
 			// The state may be older than the file, as when that was saved from a folder.
 			written := saved.Manifest().Saved.Format(time.RFC3339)
 			return x.send(g, int64(g.BodyLength), "its state in the file that was written at "+written)
@@ -614,4 +410,25 @@ func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 		}
 	}
 	return x.sh.ShowDone(x.Mode, message, result)
+}
+
+// adviseOnUsers adds the next step to a refusal that protects the users of the keyspace name. It
+// returns any other error as it is.
+func adviseOnUsers(err error, name string) error {
+	var safeWay string
+	switch {
+	case errors.Is(err, keyspacerestore.ErrCannotKeepUsers):
+		safeWay = "upgrade the nodes"
+	case errors.Is(err, keyspacerestore.ErrUsersChanged):
+		safeWay = "to keep the last users, first restore the backup's last state of " + name +
+			", without --at or --revision, and then repeat this command without --as"
+	case errors.Is(err, keyspacerestore.ErrUsersNeedKey):
+		safeWay = "give its key with --identity FILE"
+	case errors.Is(err, keyspacerestore.ErrUsersUnknown):
+		safeWay = "check the users in a copy that you restore with --as NEW"
+	default:
+		return err
+	}
+	return exit.New(exit.Refused, err, "nothing was changed; "+safeWay+
+		"; or add --saved-users, with which the saved passwords and rights work again")
 }

@@ -74,12 +74,7 @@ func (x *restorer) confirmReplace(what string) error {
 
 // isLeaderless reports whether the cluster now sees no leader of the live keyspace.
 func (x *restorer) isLeaderless() bool {
-	for _, k := range runningKeyspaces(x.Connection, x.name) {
-		if k.Name == x.name {
-			return k.State == protocol.GroupLeaderless
-		}
-	}
-	return false
+	return runningKeyspaces(x.Connection, x.name).Named(x.name).State == protocol.GroupLeaderless
 }
 
 // confirmNew is used if the restore replaces no keyspace, but creates one named x.targetName. It

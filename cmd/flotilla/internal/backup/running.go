@@ -1,49 +1,27 @@
 package backup
 
 import (
-	"context"
-
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/connect"
-	"flotilla/internal/admin/status/selection"
+	"flotilla/internal/operator/backupcheck"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
 )
 
 // This file asks the cluster about the keyspaces that the backup is compared with.
 
-// runningKeyspaces returns the keyspaces of the cluster by group, or none if there is no cluster to
-// ask. Unless name is empty, it may leave out those that neither have that name nor have lost it.
-func runningKeyspaces(c connect.Connection, name string) map[wire.GroupID]protocol.KeyspaceStatus {
-	byGroup, _ := surveyName(c, name)
-	return byGroup
+// clusterOf returns c in the form that the packages of internal/operator take.
+func clusterOf(c connect.Connection) backupcheck.Cluster {
+	cluster := backupcheck.Cluster{Timeout: c.Timeout}
+	if c.Client != nil { // A nil pointer would not make a nil interface.
+		cluster.Client = c.Client
+	}
+	return cluster
 }
 
-// surveyName is runningKeyspaces, and also reports whether a cluster has said that it has any
-// keyspace at all.
-func surveyName(c connect.Connection, name string) (_ map[wire.GroupID]protocol.KeyspaceStatus, hasAny bool) {
-	if name == "" {
-		return surveyKeyspaces(c.BaseCtx, c)
-	}
-	return surveyKeyspaces(selection.With(c.BaseCtx, selection.Names(name)), c)
-}
-
-// surveyKeyspaces is surveyName for the keyspaces that ctx selects.
-func surveyKeyspaces(
-	ctx context.Context,
-	c connect.Connection,
-) (_ map[wire.GroupID]protocol.KeyspaceStatus, hasAny bool) {
-	byGroup := map[wire.GroupID]protocol.KeyspaceStatus{}
-	if c.Client == nil {
-		return byGroup, false
-	}
-	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
-	defer cancel()
-	st, _ := c.Survey(ctx) // The backup can be read without the cluster's status.
-	for _, k := range st.Keyspaces {
-		byGroup[k.Group] = k
-	}
-	return byGroup, st.KeyspaceTotals.Count > 0
+// runningKeyspaces is backupcheck.Cluster.Running for c.
+func runningKeyspaces(c connect.Connection, name string) backupcheck.Running {
+	return clusterOf(c).Running(c.BaseCtx, name)
 }
 
 // addRenamed adds to running, which a survey of name has given, the keyspaces that have the group
@@ -63,7 +41,7 @@ func addRenamed(
 	if len(missing) == 0 {
 		return
 	}
-	others, _ := surveyKeyspaces(selection.With(c.BaseCtx, selection.Groups(missing...)), c)
+	others := clusterOf(c).RunningGroups(c.BaseCtx, missing)
 	for _, id := range missing {
 		// A keyspace that has got the name meanwhile may have shipped more than the spans have.
 		if k, found := others[id]; found && k.Name != name {

@@ -8,13 +8,11 @@ import (
 	"slices"
 	"strings"
 
-	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
-	"flotilla/server/backup"
 
 	"github.com/urfave/cli/v2"
 )
@@ -27,7 +25,7 @@ func settleCommand(sh *shell.Shell) *cli.Command {
 		ArgsUsage: "[NAME]",
 		Usage:     "do without the writes that only an earlier timeline of the backup holds; deletes nothing",
 		Flags: connect.FlagsWithTimeout("1m", "`DURATION` to wait for the cluster, which reads the backup",
-			cmdline.Text("life", "", "only the history with this `ID`, or a prefix of it"),
+			cmdline.Text("life", "", "only the timeline with this `ID`, or a prefix of it"),
 			cmdline.Toggle("dry-run", "only list those writes, with the commands that bring them back"),
 			shell.YesFlag()),
 		Action: sh.Action(backupSettle),
@@ -108,28 +106,4 @@ func printMissingWrites(sh *shell.Shell, mode string, list ops.MissingWritesList
 		return sh.Show(mode, "there is nothing to settle", nil)
 	}
 	return sh.PrintTable(t)
-}
-
-// settleRestored ends the warning about a keyspace that was just restored from the timeline that r
-// reads, if that is an earlier timeline. The state may be an older one, or from a stale copy of the
-// backup, so the cluster checks that it has the writes. The restore is done, so a failure is only
-// noted.
-func (x *restorer) settleRestored(r *backup.Reader, state *backup.State) {
-	ctx, cancel := x.OperationContext()
-	defer cancel()
-	restored := ops.MissingWritesRequest{
-		Timeline: r.Timeline(),
-		Keyspace: x.name,
-		Group:    state.Group,
-		Revision: state.Revision,
-		Time:     state.Time.UnixMilli(),
-		Location: x.named.URL,
-	}
-	_, err := ops.SettleMissingWrites.Call(ctx, x.Connection, restored)
-	// ErrUsage comes from a node without the backup, which gives no such warning.
-	if err != nil && !errors.Is(err, client.ErrUsage) {
-		x.sh.PrintNotes([]string{
-			"if status still warns that the cluster lacks these writes, run 'flotilla backup settle " + x.name + "'",
-		})
-	}
 }

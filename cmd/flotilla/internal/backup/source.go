@@ -13,7 +13,7 @@ import (
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/operator/keyspacerestore"
+	"flotilla/internal/operator/backupcheck"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"
@@ -39,9 +39,9 @@ func s3Flags(where string) []cli.Flag {
 //
 // Such a command reads the backup directly, and not through a node. The flags are turned into a
 // backup.Source, which says what to read:
-//   - The place (--from) is a directory or an S3 bucket. It may hold the backups of several
+//   - The location (--from) is a directory or an S3 bucket. It may hold the backups of several
 //     clusters.
-//   - A timeline (--life) is one history of a cluster in that place. Each restore or recovery of
+//   - A timeline (--life) is one history of a cluster at that location. Each restore or recovery of
 //     the cluster starts a new timeline.
 //   - The identity files (--identity) have the private keys that decrypt the backup, in the format
 //     of the encryption tool age.
@@ -73,7 +73,7 @@ func identityFlag() cli.Flag {
 // among its timelines (histories) automatically.
 func OwnSourceFlags() []cli.Flag {
 	return append(s3Flags("on this machine"),
-		cmdline.Text("from", "", "the `PLACE` of the cluster's backup, if it has moved, is a copy, or has another name on this machine"),
+		cmdline.Text("from", "", "the `LOCATION` of the cluster's backup, if it has moved, is a copy, or has another name on this machine"),
 		identityFlag())
 }
 
@@ -129,25 +129,11 @@ func openNamedOrOwnBackup(
 	return openBackup(c.BaseCtx, source)
 }
 
-var errNoBackup = errors.New("the cluster has no continuous backup")
-
-// ownSource fills in the place of the cluster's own backup in source. Unless source names a cluster
-// or a timeline, it also chooses the timeline that the cluster writes to now.
+// ownSource is backupcheck.Cluster.OwnSource, with the next step for a cluster without a backup.
 func ownSource(ctx context.Context, c connect.Connection, source backup.Source) (backup.Source, error) {
-	b, err := c.BackupSettings(ctx)
-	if err != nil {
-		return source, err
-	}
-	if b.IsZero() {
-		return source, exit.New(
-			exit.Precondition,
-			errNoBackup,
-			"start one with 'flotilla backup configure', or name a backup with --from",
-		)
-	}
-	source = keyspacerestore.Locate(source, b)
-	if source.Cluster == "" && source.Timeline == "" {
-		source.Timeline, err = currentTimeline(ctx, c)
+	source, err := clusterOf(c).OwnSource(ctx, source)
+	if errors.Is(err, backupcheck.ErrNoBackup) {
+		err = exit.New(exit.Precondition, err, "start one with 'flotilla backup configure', or name a backup with --from")
 	}
 	return source, err
 }
@@ -161,7 +147,7 @@ func openBackup(ctx context.Context, source backup.Source) (*backup.Reader, erro
 	return r, classifyBackupError(err)
 }
 
-// withBackup calls fn with a reader r of a backup. With --from it reads that place, and needs no
+// withBackup calls fn with a reader r of a backup. With --from it reads that location, and needs no
 // cluster. Otherwise it connects to the cluster, and reads the cluster's own backup.
 //
 // In the Connection that fn gets, Client is set only if r reads the timeline that the running
@@ -203,11 +189,11 @@ func withBackup(
 	return use(ctx, connect.Connection{BaseCtx: ctx, Mode: mode})
 }
 
-// suggestFrom returns err, which says that no cluster could be asked for the backup's place, with
-// the hint that --from needs none.
+// suggestFrom returns err, which says that no cluster could be asked for the backup's location,
+// with the hint that --from needs none.
 func suggestFrom(err error) error {
 	e := *exit.Classify(err)
-	e.Hint = "to read the backup without a cluster, name its directory or bucket: --from PLACE; else: " + e.Hint
+	e.Hint = "to read the backup without a cluster, name its directory or bucket: --from LOCATION; else: " + e.Hint
 	return &e
 }
 

@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,40 +11,13 @@ import (
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/admin/status/selection"
 	"flotilla/server/backup"
 )
 
-// currentTimeline returns the id of the timeline that the cluster is backed up to. A timeline is
-// one history of a cluster, with its own folder in the backup. Each restore or recovery of the
-// cluster starts a new timeline.
-func currentTimeline(ctx context.Context, c connect.Connection) (string, error) {
-	b, err := c.BackupSettings(ctx)
-	if err != nil {
-		return "", err
-	}
-	st, err := c.Status(selection.With(ctx, selection.Set{}))
-	if err != nil {
-		return "", err
-	}
-	// If the settings name no timeline, the timeline's id is that of the cluster.
-	return cmp.Or(b.Timeline, st.ClusterID), nil
-}
-
-// isOwnBackup reports whether r reads the cluster's current timeline. source is the backup that the
-// flags have chosen, in which an empty field means that its flag was not given. The answer matters
-// because a group in any other timeline is unrelated to the cluster's group of the same number.
+// isOwnBackup reports whether r, which was opened from source, reads the timeline that the cluster
+// writes to.
 func isOwnBackup(c connect.Connection, r *backup.Reader, source backup.Source) bool {
-	if source.URL != "" {
-		return false // A backup that --from names counts as foreign.
-	}
-	if source.Cluster == "" && source.Timeline == "" {
-		return true // No flag has chosen another life.
-	}
-	ctx, cancel := context.WithTimeout(c.BaseCtx, c.Timeout)
-	defer cancel()
-	own, err := currentTimeline(ctx, c)
-	return err == nil && own == r.Timeline()
+	return clusterOf(c).IsOwnBackup(c.BaseCtx, source, r.Timeline())
 }
 
 // suggestOtherTimelines returns err with a hint that names the other timelines in the backup, if

@@ -7,6 +7,7 @@ import (
 
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/internal/operator/restorepoint"
 	"flotilla/internal/util/textutil"
 	"flotilla/server/backup"
 )
@@ -15,7 +16,7 @@ import (
 
 // TimeLayout formats a time in the backup. It includes milliseconds, so that passing a printed time
 // to --at selects the same state.
-const TimeLayout = "2006-01-02T15:04:05.000Z07:00"
+const TimeLayout = restorepoint.TimeLayout
 
 func formatTime(t time.Time) string { return t.UTC().Format(TimeLayout) }
 

@@ -22,7 +22,7 @@ func UndoCommand(sh *shell.Shell) *cli.Command {
 		Name:      "undo",
 		ArgsUsage: "NAME [KEY...]",
 		Usage:     "take back one change, or put keys back as they were at a moment; other keys, and all clients, are left alone",
-		Flags: sourceFlags("the backup's `PLACE`, a directory or s3://BUCKET/PREFIX (default: the cluster's)",
+		Flags: sourceFlags("the backup's `LOCATION`, a directory or s3://BUCKET/PREFIX (default: the cluster's)",
 			slices.Concat([]cli.Flag{
 				cmdline.Text("change", "", "take back what revision `N`, or the revisions N..M, did; without KEY, to all their keys"),
 				cmdline.Text("at", "", "go back to this `TIME`, like 2026-03-01T12:00:00Z or '10 minutes ago'"),

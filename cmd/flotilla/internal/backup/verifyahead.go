@@ -8,6 +8,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/internal/admin/status/selection"
+	"flotilla/internal/operator/backupcheck"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
@@ -19,8 +20,8 @@ import (
 // got as far as the backup.
 
 // aheadPatience is how long a keyspace may seem to be behind its backup. A node may answer with a
-// survey that is surveyAge old, or that lacks the report of a slow peer.
-const aheadPatience = 3 * surveyAge
+// survey that is backupcheck.SurveyAge old, or that lacks the report of a slow peer.
+const aheadPatience = 3 * backupcheck.SurveyAge
 
 // aheadCheck finds the spans that have writes which their running keyspace never had.
 type aheadCheck struct {
@@ -55,7 +56,7 @@ func (a *aheadCheck) judge(ctx context.Context, v backup.Verdict, hashed wire.In
 		return v
 	}
 	began := time.Now()
-	for pause := time.Duration(0); ; pause = surveyAge / 2 {
+	for pause := time.Duration(0); ; pause = backupcheck.SurveyAge / 2 {
 		running, isKnown := a.progress[v.Group]
 		isFresh := !a.surveyedAt.Before(began)
 		switch {

@@ -67,14 +67,14 @@ func blankSource(x Setting) string {
 	return ""
 }
 
-// pathsIn returns the paths that were given for f. It counts a PLACE, which may be a directory, and
-// a PATH on other machines, although the shell completes neither.
+// pathsIn returns the paths that were given for f. It counts a LOCATION, which may be a directory,
+// and a PATH on other machines, although the shell completes neither.
 func pathsIn(f cli.Flag, x Setting) (paths []string) {
 	placeholder := describeFlag(f).placeholder
 	switch {
 	case isPath(f) && isList(f):
 		paths = x.paths()
-	case isPath(f) || placeholder == "PLACE" || placeholder == "PATH":
+	case isPath(f) || placeholder == "LOCATION" || placeholder == "PATH":
 		paths = []string{x.Value}
 	}
 	return paths

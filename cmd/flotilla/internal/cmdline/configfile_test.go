@@ -26,7 +26,7 @@ func resolveLine(t *testing.T, file string, args ...string) (got *Settings, err 
 			Text("join", "", "some `h:p[,h:p]`"),
 			Text("audit-log", "", "a `DIR`"),
 			Text("from", "", "some `DIR[,DIR]`"),
-			Text("to", "", "a `PLACE`"),
+			Text("to", "", "a `LOCATION`"),
 			Toggle("debug", "a toggle"),
 			ConfigFlag(),
 		},

@@ -50,7 +50,7 @@ var replacedCommands = map[string]string{
 
 	"snapshot restore": "use flotilla cluster restore --from FILE; " +
 		"for a snapshot of etcd: flotilla keyspace import NAME FILE",
-	"backup assemble": "use flotilla cluster restore --from PLACE, which reads the backup itself",
+	"backup assemble": "use flotilla cluster restore --from LOCATION, which reads the backup itself",
 	"group recover":   "use flotilla cluster recover, which brings back all groups",
 }
 

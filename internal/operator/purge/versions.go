@@ -1,7 +1,8 @@
-package backup
+package purge
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -12,13 +13,12 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// oldVersions is the place that a versioned bucket adds.
+// oldVersions names the remnant that a bucket with versioning keeps.
 const oldVersions = "the bucket's noncurrent versions"
 
-// findVersions adds the noncurrent versions that have data of a purged tenant. An outage of the
-// bucket fails the search, since nobody needs to vouch for what a repeat can check.
-func (s *search) findVersions() error {
-	ctx := s.c.BaseCtx
+// findVersions adds the noncurrent versions that hold data of a purged tenant. If the bucket is
+// down, the search fails: the operator should repeat it, and not vouch for the bucket.
+func (s *search) findVersions(ctx context.Context) error {
 	keeps, err := s.reader.KeepsVersions(ctx)
 	if bucket.IsOutage(err) {
 		return err
@@ -31,57 +31,59 @@ func (s *search) findVersions() error {
 		return ctx.Err()
 	}
 
-	query, err := s.versionQuery()
+	query, err := s.versionQuery(ctx)
 	if err != nil {
 		return err
 	}
 	found, err := s.reader.OldVersions(ctx, query)
 	where := "the bucket keeps noncurrent versions below " + strings.Join(found.Folders, " and ")
 	end := describeExpiry(found, time.Now())
-	// What this command has just deleted is among the versions, whether or not they can be read.
-	hasDeleted := len(s.plan.groups) > 0
+	// Objects that this purge has just deleted are now noncurrent versions, even if they cannot be
+	// listed or read.
+	hasDeleted := len(s.Groups) > 0
 	switch {
 	case bucket.IsOutage(err) || bucket.IsOutage(found.Unread):
 		return cmp.Or(err, found.Unread)
 	case err != nil:
 		advice := fmt.Sprintf("%s, and flotilla cannot check them for data of %s, "+
-			"which needs s3:ListBucketVersions (%v): %s", where, s.name, err, end)
+			"which needs s3:ListBucketVersions (%v): %s", where, s.request.Name, err, end)
 		s.found.all = append(s.found.all, remnant{places: []string{oldVersions}, advice: advice, isSeen: hasDeleted})
 	case found.Unread != nil:
 		advice := fmt.Sprintf("%s that are old enough to have data of %s, "+
-			"and cannot be read, which needs s3:GetObjectVersion (%v): %s", where, s.name, found.Unread, end)
-		// Without the time of the deletion, a repeat could not tell when the right ones are gone.
+			"and cannot be read, which needs s3:GetObjectVersion (%v): %s", where, s.request.Name, found.Unread, end)
+		// If the time of the deletion is unknown, a repeat could never show that the tenant's
+		// versions are gone. The operator must then be able to vouch for them.
 		isSeen := !query.GoneBy.IsZero() || hasDeleted
 		s.found.all = append(s.found.all, remnant{places: []string{oldVersions}, advice: advice, isSeen: isSeen})
 	case len(found.Folders) > 0:
-		s.found.addSeen(fmt.Sprintf("%s with data of %s: %s", where, s.name, end), oldVersions)
+		s.found.addSeen(fmt.Sprintf("%s with data of %s: %s", where, s.request.Name, end), oldVersions)
 	}
 	return ctx.Err()
 }
 
 // versionQuery selects the purged groups, and their copies that have left the backup too.
-func (s *search) versionQuery() (backup.VersionQuery, error) {
-	if err := s.addPurgedEarlier(); err != nil {
+func (s *search) versionQuery(ctx context.Context) (backup.VersionQuery, error) {
+	if err := s.addPurgedEarlier(ctx); err != nil {
 		return backup.VersionQuery{}, err
 	}
-	past, err := s.past()
-	// isSelected is false for a known group that is not wanted, and lacks an unknown group.
+	past, err := s.pastKeyspaces(ctx)
+	// isSelected has an entry for every group that the cluster or some catalog knows.
 	isSelected, goneBy := map[wire.GroupID]bool{}, map[wire.GroupID]time.Time{}
 	for _, o := range s.present.Keyspaces {
 		isSelected[o.Group] = false
 	}
-	query := backup.VersionQuery{Names: []string{s.name}}
+	query := backup.VersionQuery{Names: []string{s.request.Name}}
 	for _, k := range past {
 		isSelected[k.Group] = (s.isCopy(k) && s.isGone(k)) || s.isPurgedGroup(k.Group)
 		if isSelected[k.Group] && !slices.Contains(query.Names, k.OwnName) {
 			query.Names = append(query.Names, k.OwnName)
 		}
-		// A group's last row comes first. The newest catalog may still have it.
+		// A group's newest row comes first. GoneBy is zero if the newest catalog still lists it.
 		if _, isSet := goneBy[k.Group]; !isSet {
 			goneBy[k.Group] = cmp.Or(k.GoneBy, time.Now())
 		}
 	}
-	for _, k := range s.plan.purged {
+	for _, k := range s.purged {
 		isSelected[k.Group] = true
 	}
 
@@ -94,18 +96,18 @@ func (s *search) versionQuery() (backup.VersionQuery, error) {
 		}
 	}
 	query.Selects = func(name string, id wire.GroupID) bool {
-		// A group of this name that no catalog has any more may have been this tenant's.
+		// A group of this name that is in no catalog any more may have belonged to this tenant.
 		selected, isKnown := isSelected[id]
-		return selected || (!isKnown && name == s.name && s.group == 0)
+		return selected || (!isKnown && name == s.request.Name && s.request.Group == 0)
 	}
 	return query, err
 }
 
-// describeExpiry says what ends the versions v.
+// describeExpiry says when the versions v expire, or how to remove them.
 func describeExpiry(v backup.OldVersions, now time.Time) string {
 	const byHand = "delete the noncurrent versions there"
 	const day = 24 * time.Hour
-	// S3 counts from the next midnight in UTC.
+	// S3 counts the days from the next midnight in UTC.
 	due := v.Since.UTC().Truncate(day).AddDate(0, 0, v.Days+1)
 	switch {
 	case v.RulesError != nil:

@@ -1,4 +1,4 @@
-package backup
+package purge
 
 import (
 	"strings"
@@ -31,11 +31,12 @@ func TestAFollowerCountsForEachTenantThatItMayHave(t *testing.T) {
 		},
 	} {
 		s := search{
-			purgeChoice: &purgeChoice{name: "shop"},
-			plan:        purgePlan{purged: []backup.Namesake{{Tenant: shop}}},
-			past:        func() ([]backup.PastKeyspace, error) { return c.past, nil },
+			Plan:    &Plan{request: Request{Name: "shop"}},
+			purged:  []backup.Namesake{{Tenant: shop}},
+			past:    c.past,
+			hasPast: true,
 		}
-		got, err := s.adviseOnFollower(catalog.Follower{HistoryHash: 1, Tenants: []uint64{c.follows}})
+		got, err := s.adviseOnFollower(t.Context(), catalog.Follower{HistoryHash: 1, Tenants: []uint64{c.follows}})
 		if err != nil || !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
 			t.Errorf("%s: got %q, %v; want %q", name, got, err, c.want)
 		}

@@ -1,0 +1,117 @@
+package purge
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"flotilla/client/protocol"
+	"flotilla/internal/admin/status/serving"
+	"flotilla/internal/format/stage"
+	"flotilla/internal/operator/backupcheck"
+	"flotilla/internal/util/textutil"
+	"flotilla/raft/wire"
+	"flotilla/server/backup"
+)
+
+// NotFoundError means that the backup holds no data of the name's last tenant.
+type NotFoundError struct {
+	Name string
+	// Others describes the keyspaces of earlier tenants that the backup does hold.
+	Others []string
+}
+
+func (e *NotFoundError) Error() string {
+	if len(e.Others) > 0 {
+		return fmt.Sprintf("%v: it has nothing of the last keyspace %s", backup.ErrNoMoment, e.Name)
+	}
+	return fmt.Sprintf("%v: it has no keyspace %s", backup.ErrNoMoment, e.Name)
+}
+
+// Unwrap returns backup.ErrNoMoment.
+func (e *NotFoundError) Unwrap() error { return backup.ErrNoMoment }
+
+// UnknownTenantError means that no readable catalog says which tenants the name's groups belong to.
+type UnknownTenantError struct {
+	Name   string
+	Groups []wire.GroupID
+}
+
+func (e *UnknownTenantError) Error() string {
+	return fmt.Sprintf("the backup has the groups %v under the name %s, and no catalog that can be read says whose they are",
+		e.Groups, e.Name)
+}
+
+// NotDeletedError means that selected keyspaces still exist.
+type NotDeletedError struct {
+	Name   string
+	Groups []wire.GroupID
+	// InCluster is their status in the cluster. It is empty if the saved catalog has decided.
+	InCluster []protocol.KeyspaceStatus
+	// MayAdviseDeletion is set if the operator must have meant all of InCluster, so that it is safe
+	// to suggest deleting them.
+	MayAdviseDeletion bool
+	// Purges are the commands that purge the name's most recent deleted keyspaces.
+	Purges []textutil.Command
+}
+
+func (e *NotDeletedError) Error() string {
+	if len(e.InCluster) == 0 {
+		return fmt.Sprintf("keyspace %s (groups %v) is not deleted in the saved catalog", e.Name, e.Groups)
+	}
+	var names []string
+	for _, k := range e.InCluster {
+		names = append(names, describeExisting(k))
+	}
+	return fmt.Sprintf("the data of keyspace %s is not deleted: the cluster has it as %s", e.Name, strings.Join(names, " and "))
+}
+
+func describeExisting(k protocol.KeyspaceStatus) string {
+	if k.Stage == "" || !serving.IsSetAside(k) {
+		return k.Name
+	}
+	return k.Name + " (" + serving.DescribeStage(k) + ")"
+}
+
+// maxAdvisedPurges bounds the commands in a refusal, for a name with many former tenants.
+const maxAdvisedPurges = 5
+
+// notDeleted returns the refusal for the selected keyspaces that still exist.
+func (q *Request) notDeleted(undeleted, all []backup.Namesake, existing backupcheck.Running) *NotDeletedError {
+	e := &NotDeletedError{Name: q.Name, Groups: groupsOf(undeleted)}
+	for _, k := range all {
+		_, exists := existing[k.Group]
+		command := q.commandFor(k)
+		isListed := slices.ContainsFunc(e.Purges, func(c textutil.Command) bool { return slices.Equal(c, command) })
+		if k.HasData && !exists && !isListed {
+			e.Purges = append(e.Purges, command)
+		}
+	}
+	e.Purges = e.Purges[max(len(e.Purges)-maxAdvisedPurges, 0):]
+	if existing[undeleted[0].Group].Name == "" {
+		return e
+	}
+
+	e.MayAdviseDeletion = true
+	for _, k := range undeleted {
+		e.InCluster = append(e.InCluster, existing[k.Group])
+		e.MayAdviseDeletion = e.MayAdviseDeletion && mayAdviseDeletion(k, existing[k.Group], all)
+	}
+	return e
+}
+
+// mayAdviseDeletion reports whether an operator who purges the name must mean k, whose status is
+// present. That is never true of a keyspace that is kept. It is true of a live one only if the name
+// never belonged to another tenant.
+func mayAdviseDeletion(k backup.Namesake, present protocol.KeyspaceStatus, all []backup.Namesake) bool {
+	mayBeAnother := func(other backup.Namesake) bool {
+		return other.Group != k.Group && (other.Tenant != k.Tenant || k.Tenant == 0)
+	}
+	switch stage.Parse(present.Stage) {
+	case stage.Replaced:
+		return k.Tenant != 0
+	case stage.Live:
+		return !slices.ContainsFunc(all, mayBeAnother)
+	}
+	return false
+}

@@ -11,6 +11,7 @@
 //	restorepoint     which state of the backup `flotilla keyspace restore` takes
 //	purge            `flotilla backup purge`: erase a deleted tenant, and find what remains of it
 //	backupcheck      compares a backup with the running cluster, for the commands that read it
+//	tenantpast       reads a tenant's earlier values, for an undo and a key's history
 //	undo             `flotilla keyspace undo`: put some keys back as they were
 //	failover         switching all keyspaces of a standby
 //	helm             the jobs of the Helm chart

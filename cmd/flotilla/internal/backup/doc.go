@@ -17,12 +17,10 @@
 //	purge.go            backup purge; see flotilla/internal/operator/purge
 //	restore.go          keyspace restore; see flotilla/internal/operator/restorepoint and keyspacerestore
 //	restoreconfirm.go   says what a restore changes, and asks for confirmation
-//	past.go             which tenant's past is read, and how far the backup reaches
-//	pastchanges.go      what some revisions have changed, for an undo
+//	past.go             opens the backup for history, get and undo; see flotilla/internal/operator/tenantpast
 //	times.go            reads the times that commands take
 //	valueparts.go       finds the parts in which two values differ
 //	valuediff.go        formats values and their differences
-//	historyreach.go     whether a history has its whole period
 //	historyprint.go     prints a history
 //	history.go          backup history and backup get
 //	undo.go             keyspace undo; see flotilla/internal/operator/undo

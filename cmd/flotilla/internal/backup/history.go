@@ -17,6 +17,7 @@ import (
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/operator/tenantpast"
 	"flotilla/server/backup"
 )
 
@@ -63,19 +64,8 @@ func backupHistory(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 		shipped := x.awaitShipping(backup.Moment{Time: q.Until})
 		var h *backup.KeyHistory
 		err := x.read(func(ctx context.Context) (err error) {
-			q.Name, q.Only = x.name, x.group
-			q.Groups, err = x.groups(ctx)
-			if err == nil {
-				q.TakenOver = x.takenOver
-				h, err = x.reader.KeyHistory(ctx, q)
-			}
-			if err != nil || h.MayMissWrites {
-				return err
-			}
-			// Damage after --until must not end the command, but it may hide a takeover.
-			isTakenOver, err := x.isTakenOver(ctx, h.Group, h.Latest, shipped)
-			h.MayMissWrites = isTakenOver || err != nil
-			return nil
+			h, err = x.tenant.History(ctx, &q, shipped)
+			return err
 		})
 		if err != nil {
 			return err
@@ -86,30 +76,54 @@ func backupHistory(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 }
 
 // showHistory prints h, and then fails if it may lack a change that q asks for.
-func (x *past) showHistory(q backup.KeyQuery, h *backup.KeyHistory, format historyFormat, shipped shipping) error {
-	end, lost := x.endOf(h, q.Until, shipped)
-	if end.reach.Before(q.Since.Truncate(time.Millisecond)) {
+func (x *past) showHistory(q backup.KeyQuery, h *backup.KeyHistory, format historyFormat, shipped tenantpast.Shipping) error {
+	end, err := x.tenant.EndOf(x.BaseCtx, h, q.Until, shipped)
+	lost := x.classifyRefusal(err)
+	if end.Reach.Before(q.Since.Truncate(time.Millisecond)) {
 		switch {
 		case lost != nil:
 			return lost
 		case h.Missing != nil:
 			return x.checkComplete(h, end)
 		}
-		return x.endsEarly(end.reach, "give --since an earlier time")
+		return x.endsEarly(end.Reach, "give --since an earlier time")
 	}
 	if err := x.stream(func(out io.Writer) error { return format.printHistory(x.BaseCtx, out, h, end) }); err != nil {
 		return err
 	}
 
 	notes := historyNotes(q, h)
-	if end.isUnconfirmed {
-		notes = append(notes, "the list ends with this backup, at "+formatTime(end.reach)+"; no cluster has said what came later")
+	if end.IsUnconfirmed {
+		notes = append(notes, "the list ends with this backup, at "+formatTime(end.Reach)+"; no cluster has said what came later")
 	}
-	if end.isEarly && q.Until.IsZero() && x.isOwn && x.group == 0 && x.live.Group != 0 && x.live.Group != h.Group {
+	if end.IsEarly && q.Until.IsZero() && x.tenant.IsOwn && x.group == 0 && x.live.Group != 0 && x.live.Group != h.Group {
 		notes = append(notes, x.name+" was restored after the end of this list, and the backup has no base of the result yet")
 	}
 	x.sh.PrintNotes(notes)
 	return cmp.Or(lost, x.checkComplete(h, end))
+}
+
+// checkComplete returns the error with which "backup history" ends after it has printed h, or nil
+// if no change of the period can be missing.
+func (x *past) checkComplete(h *backup.KeyHistory, end tenantpast.HistoryEnd) error {
+	incomplete := func(reason error, hint string) error {
+		return exit.Named(exit.Precondition, "incomplete", fmt.Errorf("the history is incomplete: %w", reason), hint)
+	}
+	switch {
+	case h.Missing != nil:
+		return incomplete(h.Missing, "choose --since and --until on one side of that; "+
+			"another site or a former location of the backup may have the rest, which --from reads")
+	case h.MayMissWrites:
+		return incomplete(
+			fmt.Errorf("%s may have had further writes in this period, at another site or lost in a recovery", x.name),
+			"if another site took the writes, read its backup with --from; before a recovery, give an earlier --until")
+	case end.IsEarly:
+		return incomplete(
+			fmt.Errorf("the backup is known to have the changes of %s only up to %s", x.name, formatTime(end.Reach)),
+			"--until "+formatTime(end.Reach)+" asks for no more; "+
+				"if the keyspace runs, 'flotilla status' says why its backup is behind")
+	}
+	return nil
 }
 
 // stream calls write with a buffer in front of stdout, for output of any length.

@@ -12,6 +12,7 @@ import (
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/etcdclient"
 	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/operator/tenantpast"
 	"flotilla/internal/util/phrase"
 	"flotilla/server/backup"
 )
@@ -44,7 +45,7 @@ type markerJSON struct {
 }
 
 // printHistory prints the entries of h, and then where they end.
-func (f historyFormat) printHistory(ctx context.Context, out io.Writer, h *backup.KeyHistory, judged historyEnd) error {
+func (f historyFormat) printHistory(ctx context.Context, out io.Writer, h *backup.KeyHistory, judged tenantpast.HistoryEnd) error {
 	for e, err := range h.All() {
 		err = errors.Join(err, ctx.Err())
 		if err == nil {
@@ -54,7 +55,7 @@ func (f historyFormat) printHistory(ctx context.Context, out io.Writer, h *backu
 			return err
 		}
 	}
-	end := markerJSON{Type: "end", Time: formatTime(judged.reach), Revision: h.Revision, MayMissWrites: h.MayMissWrites}
+	end := markerJSON{Type: "end", Time: formatTime(judged.Reach), Revision: h.Revision, MayMissWrites: h.MayMissWrites}
 	return printLine(out, f.mode, end, func() string {
 		if end.MayMissWrites {
 			return fmt.Sprintf("%s  revision %d: the list ends here; by this time there may have been further writes, at another site or lost in a recovery",
@@ -63,7 +64,7 @@ func (f historyFormat) printHistory(ctx context.Context, out io.Writer, h *backu
 		if h.Missing != nil {
 			return fmt.Sprintf("%s  revision %d: the list ends here, and may lack changes", end.Time, end.Revision)
 		}
-		if judged.isEarly {
+		if judged.IsEarly {
 			return fmt.Sprintf("%s  revision %d: the list ends here, before the period does", end.Time, end.Revision)
 		}
 		return fmt.Sprintf("%s  revision %d: the list is complete up to this time", end.Time, end.Revision)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -20,16 +19,15 @@ import (
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/admin/status/serving"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/operator/backupcheck"
-	"flotilla/internal/util/syncutil"
+	"flotilla/internal/operator/tenantpast"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
 )
 
-// past reads what one tenant's keys have held, for "backup history", "backup get" and "keyspace
-// undo". It decides two things for all three: which keyspaces of a name are that tenant's, and up
-// to when the backup is complete.
+// past is one run of "backup history", "backup get" or "keyspace undo". It opens the backup, shows
+// the progress of reading it, and gives the errors of package tenantpast their next steps.
 type past struct {
 	sh *shell.Shell
 	// Connection has no Client if no cluster was reached.
@@ -38,11 +36,6 @@ type past struct {
 	name   string
 	// group is the value of --group, or 0.
 	group wire.GroupID
-	// isOwn says that reader reads what the cluster uploads to.
-	isOwn bool
-	// isPresentTimeline says that reader reads the cluster's present timeline, so that a group's id
-	// means the same in both. With --from that may be a copy of the backup, or a former location.
-	isPresentTimeline bool
 	// live describes the keyspace that has the name now. Its Group is 0 if there is none.
 	live ops.DescribedKeyspace
 	// hasGroupFlag says that the command takes --group.
@@ -50,8 +43,8 @@ type past struct {
 	// revisionFlag is the flag with which the command takes a revision, such as "--revision". It is
 	// empty if the command takes none.
 	revisionFlag string
-	// takenOver is what backup.TakenOver says of the name. groups sets it.
-	takenOver []wire.GroupID
+	// tenant is set together with reader.
+	tenant tenantpast.Reader
 }
 
 // withPast opens the backup for a command that only reads it. With --from it still asks the cluster
@@ -114,8 +107,18 @@ func (x *past) open(ctx context.Context, source backup.Source, fn func(*past) er
 	// directory.
 	stop := shell.SurviveBrokenPipes()
 	defer stop()
-	x.isOwn = isOwnBackup(x.Connection, x.reader, source)
-	x.isPresentTimeline = x.isOwn || (x.Client != nil && isOwnBackup(x.Connection, x.reader, backup.Source{Timeline: x.reader.Timeline()}))
+	isOwn := isOwnBackup(x.Connection, x.reader, source)
+	onlyTimeline := backup.Source{Timeline: x.reader.Timeline()}
+	x.tenant = tenantpast.Reader{
+		Cluster:           clusterOf(x.Connection),
+		Backup:            x.reader,
+		Name:              x.name,
+		Group:             x.group,
+		Live:              x.live,
+		IsOwn:             isOwn,
+		IsPresentTimeline: isOwn || (x.Client != nil && isOwnBackup(x.Connection, x.reader, onlyTimeline)),
+		Note:              func(note string) { x.sh.PrintNotes([]string{note}) },
+	}
 	return fn(x)
 }
 
@@ -134,7 +137,7 @@ func (x *past) read(fn func(context.Context) error) error {
 
 // classify gives an error of the backup its exit code and its hint.
 func (x *past) classify(err error) error {
-	err = classifyInexactTime(err, x.revisionFlag)
+	err = classifyInexactTime(x.classifyRefusal(err), x.revisionFlag)
 	if errors.Is(err, backup.ErrOtherTenant) {
 		hint := "only the present tenant's keys are read; 'flotilla backup list " + x.name + " -o json' shows each group's times"
 		if x.hasGroupFlag {
@@ -187,152 +190,66 @@ func (c *readCounter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// groups returns the keyspaces of the name that may be read: the one of --group, or else those of
-// the present tenant. If the cluster cannot say who that is, it is the last one in the backup.
-func (x *past) groups(ctx context.Context) (own []wire.GroupID, _ error) {
-	all, err := x.reader.Namesakes(ctx, x.name)
-	if err != nil {
-		return nil, err
-	}
-	x.takenOver = backup.TakenOver(all)
-	hasGroup := func(n backup.Namesake) bool { return n.Group == x.group && n.HasData }
-	switch {
-	case len(all) == 0:
-		return nil, notInBackup(x.name, x.running())
-	case x.group != 0 && !slices.ContainsFunc(all, hasGroup):
-		return nil, fmt.Errorf("%w: it has no group %d under the name %s", backup.ErrNoMoment, x.group, x.name)
-	case x.group != 0:
-		return []wire.GroupID{x.group}, nil
-	}
-
-	tenant := backup.Namesake{Group: x.live.Group, Tenant: x.live.Tenant, Lineage: x.live.Lineage}
-	// A group's id means the same in the backup only if the cluster uploads to it.
-	knowsGroup := x.isOwn
-	if x.live.Group == 0 {
-		tenant, knowsGroup = all[len(all)-1], true
-		if !tenant.HasData {
-			return nil, fmt.Errorf("%w: the last keyspace %s, group %d, is purged or has expired", backup.ErrNoMoment, x.name, tenant.Group)
-		}
-		if x.Client == nil && len(all) > 1 {
-			x.sh.PrintNotes([]string{fmt.Sprintf("no cluster was asked, so the last tenant of %s in this backup is read", x.name)})
-		}
-	}
-	for _, n := range all {
-		if n.HasData && (n.IsSameTenant(tenant) || (knowsGroup && n.Group == tenant.Group)) {
-			own = append(own, n.Group)
-		}
-	}
-	if len(own) == 0 {
-		return nil, fmt.Errorf("%w: this backup has nothing that is known to be of the present tenant of %s, and its last %[2]s is group %d",
-			backup.ErrOtherTenant, x.name, all[len(all)-1].Group)
-	}
-	return own, nil
-}
-
 // running returns the status of the live keyspace, if the cluster uploads it to this backup.
 func (x *past) running() map[wire.GroupID]protocol.KeyspaceStatus {
-	if !x.isOwn {
+	if !x.tenant.IsOwn {
 		return nil
 	}
 	return runningKeyspaces(x.Connection, x.name)
 }
 
-// shipping is what the cluster has said of the live keyspace. Its status is zero if it has said
-// nothing.
-type shipping struct {
-	// status is the last that was read.
-	status protocol.KeyspaceStatus
-	// The keyspace had at most the revision at the time at. Both are zero if no leader has said so.
-	revision int64
-	at       time.Time
-}
-
-// awaitShipping asks for the live keyspace's revision, and waits a limited time until the backup
-// has that. It does not wait if the backup seems to have passed m.
-func (x *past) awaitShipping(m backup.Moment) (s shipping) {
-	if !x.isPresentTimeline || x.live.Group == 0 {
-		return s
+// classifyRefusal gives an error of package tenantpast its exit code and its hint. It returns any
+// other error unchanged.
+func (x *past) classifyRefusal(err error) error {
+	if errors.Is(err, tenantpast.ErrUnknownName) {
+		return notInBackup(x.name, x.running())
 	}
-	bar := x.sh.Progress()
-	defer bar.End()
-	bar.Waiting("waiting for the backup")
-
-	for began := time.Now(); ; {
-		asked := time.Now()
-		s.status = runningKeyspaces(x.Connection, x.name)[x.live.Group]
-		if s.at.IsZero() && serving.HasLeader(s.status.State) && s.status.Measured {
-			s.revision, s.at = s.status.Revision, asked
-		}
-		if !s.isWorthWaiting(m) || time.Since(began) > backupcheck.ShippingTimeout || syncutil.Sleep(x.BaseCtx, 200*time.Millisecond) != nil {
-			return s
-		}
+	if e, ok := errors.AsType[*tenantpast.LostObjectsError](err); ok {
+		return exit.New(exit.Corrupt, e, "'flotilla backup verify' shows what is intact")
 	}
-}
-
-// isWorthWaiting reports whether uploads that m may need are expected to arrive.
-func (s shipping) isWorthWaiting(m backup.Moment) bool {
-	switch b := s.status.Backup; {
-	case b == nil:
-		return backupcheck.WillShip(s.status, time.Now())
-	case b.Error != "" || (m.Revision != 0 && b.Revision >= m.Revision):
-		return false
-	case !m.Time.IsZero() && b.Shipped.After(m.Time.Add(backupcheck.ShippingTimeout)):
-		return false
-	default:
-		return b.Revision < s.revision
+	e, ok := errors.AsType[*tenantpast.UncertainError](err)
+	if !ok {
+		return err
 	}
-}
-
-// isAllIn reports whether a backup that ends at a revision of a group has all that the live
-// keyspace had at the time s.at.
-func (s shipping) isAllIn(group wire.GroupID, revision int64) bool {
-	return group == s.status.Group && !s.at.IsZero() && revision >= s.revision
-}
-
-// complete returns the time up to which a group has had no change after revision, at which its
-// backup ends. recorded is that time as the backup itself shows it.
-//
-// Only the revision proves a later time. The lag that a leader reports does not: it counts from the
-// backup's last start, so it hides the changes that were made while the backup was stopped.
-func (s shipping) complete(group wire.GroupID, revision int64, recorded time.Time) (time.Time, error) {
-	if group != s.status.Group {
-		return recorded, nil
+	var hint string
+	switch revision := fmt.Sprintf("%s %d", x.revisionFlag, e.Revision); e.Doubt {
+	case tenantpast.EndsEarly:
+		return x.endsEarly(e.Complete, revision+" gives its last state")
+	case tenantpast.OtherSite:
+		hint = "find the revision with 'flotilla backup history' in the backup of the site that took the writes then, " +
+			"and give it with " + x.revisionFlag + ", and that backup with --from"
+	case tenantpast.UnreadableEnd:
+		hint = "if none has, give " + revision + "; 'flotilla backup verify' shows what is intact"
+	case tenantpast.Recovery:
+		hint = revision + " gives what the backup has; 'flotilla backup history' shows the changes around it"
 	}
-	if err := backupcheck.MissingObjects(s.status, revision); err != nil {
-		return recorded, exit.New(exit.Corrupt, err, "'flotilla backup verify' shows what is intact")
-	}
-	if s.isAllIn(group, revision) && s.at.After(recorded) {
-		return s.at, nil
-	}
-	return recorded, nil
+	return exit.New(exit.Precondition, e, hint)
 }
 
 // endsEarly returns the error for a time after complete. next says what to ask for instead.
 func (x *past) endsEarly(complete time.Time, next string) error {
 	return exit.New(exit.Precondition,
-		fmt.Errorf("%w: it is known to have the changes of %s only up to %s", backup.ErrNoMoment, x.name, formatTime(complete)),
+		&tenantpast.UncertainError{Name: x.name, Doubt: tenantpast.EndsEarly, Complete: complete},
 		next+"; if the keyspace runs, 'flotilla status' says why its backup is behind")
+}
+
+// awaitShipping calls AwaitShipping, and shows that it waits.
+func (x *past) awaitShipping(m backup.Moment) tenantpast.Shipping {
+	bar := x.sh.Progress()
+	defer bar.End()
+	bar.Waiting("waiting for the backup")
+	return x.tenant.AwaitShipping(x.BaseCtx, m)
 }
 
 // stateAt rebuilds the tenant's keyspace as it was at m, which must not be zero.
 func (x *past) stateAt(m backup.Moment) (state *backup.State, err error) {
-	var shipped shipping
-	if x.isOwn {
+	var shipped tenantpast.Shipping
+	if x.tenant.IsOwn {
 		shipped = x.awaitShipping(m)
 	}
 	err = x.read(func(ctx context.Context) error {
-		own, err := x.groups(ctx)
-		if err != nil {
-			return err
-		}
-		state, err = x.reader.RestoreNamesake(ctx, x.name, x.group, m)
-		if err != nil {
-			return err
-		}
-		if err := x.checkState(ctx, state, m, own, shipped); err != nil {
-			return errors.Join(err, state.Close())
-		}
-		return nil
+		state, err = x.tenant.StateAt(ctx, m, shipped)
+		return err
 	})
 	if err != nil {
 		return nil, err
@@ -341,72 +258,28 @@ func (x *past) stateAt(m backup.Moment) (state *backup.State, err error) {
 	return state, nil
 }
 
-// checkState fails unless state is certainly that of one of the groups own at m.
-func (x *past) checkState(ctx context.Context, state *backup.State, m backup.Moment, own []wire.GroupID, shipped shipping) error {
-	if !slices.Contains(own, state.Group) {
-		return fmt.Errorf("%w: %s was group %d", backup.ErrOtherTenant, x.name, state.Group)
-	}
-	if m.Time.IsZero() {
-		return nil
-	}
-	if err := x.checkTimesAreKnown(ctx, state, shipped); err != nil || !state.Latest {
+// changeOf reads what the tenant's revisions from first through last have done to some keys, or to
+// all if keys is empty. If they have left a key deleted, it also reads whether that key was written
+// since. The result must be closed.
+func (x *past) changeOf(first, last int64, keys []mvccwire.KeyRange) (set *backup.ChangeSet, err error) {
+	x.awaitShipping(backup.Moment{Revision: last})
+	err = x.read(func(ctx context.Context) error {
+		set, err = x.tenant.ChangeSet(ctx, first, last, keys)
 		return err
-	}
-	complete, err := shipped.complete(state.Group, state.Revision, state.Complete)
-	if err == nil && m.Time.Truncate(time.Millisecond).After(complete) {
-		err = x.endsEarly(complete, fmt.Sprintf("%s %d gives its last state", x.revisionFlag, state.Revision))
-	}
-	return err
-}
-
-// checkTimesAreKnown is for a state that was selected by a time. It fails if the tenant may have
-// made writes before that time which the state lacks.
-func (x *past) checkTimesAreKnown(ctx context.Context, state *backup.State, shipped shipping) error {
-	isTakenOver, err := x.isTakenOver(ctx, state.Group, state.Latest, shipped)
-	switch {
-	case ctx.Err() != nil:
-		return ctx.Err()
-	case isTakenOver || state.TakesNoWrites():
-		return exit.New(exit.Precondition,
-			fmt.Errorf("%w: at that time the writes of %s may have gone to another site", backup.ErrNoMoment, x.name),
-			"find the revision with 'flotilla backup history' in the backup of the site that took the writes then, "+
-				"and give it with "+x.revisionFlag+", and that backup with --from")
-	case err != nil:
-		// err is left out, because it advises the revision before the damage, and not this one.
-		return exit.New(exit.Precondition,
-			fmt.Errorf("%w: the last state of %s cannot be read, which would show whether another site has taken over",
-				backup.ErrNoMoment, x.name),
-			fmt.Sprintf("if none has, give %s %d; 'flotilla backup verify' shows what is intact", x.revisionFlag, state.Revision))
-	case state.PrecedesRecovery():
-		return exit.New(exit.Precondition,
-			fmt.Errorf("%w: a recovery of %s follows that time, and may have lost earlier writes", backup.ErrNoMoment, x.name),
-			fmt.Sprintf("%s %d gives what the backup has; 'flotilla backup history' shows the changes around it",
-				x.revisionFlag, state.Revision))
-	}
-	return nil
-}
-
-// isTakenOver reports whether another site has taken over from a group. A site that was down at a
-// failover is fenced only when it returns, so it cannot tell since when it has missed writes. If
-// hasLatest is set, the caller judges the group's last state in the backup itself.
-func (x *past) isTakenOver(ctx context.Context, group wire.GroupID, hasLatest bool, shipped shipping) (bool, error) {
-	if slices.Contains(x.takenOver, group) {
-		return true, nil
-	}
-	if live := shipped.status; live.Group == group && live.Measured {
-		if isFenced := live.State == protocol.GroupFenced; isFenced || serving.Check(live) == serving.None {
-			return isFenced, nil
-		}
-	}
-	if hasLatest {
-		return false, nil
-	}
-	last, err := x.reader.RestoreNamesake(ctx, x.name, group, backup.Moment{})
+	})
 	if err != nil {
-		return false, err
+		return nil, err
 	}
-	defer last.Close()
-	return last.TakesNoWrites(), nil
+	x.sh.PrintNotes(set.Avoided)
+	if set.Deletions == 0 {
+		return set, nil
+	}
+
+	shipped := x.awaitShipping(backup.Moment{})
+	if err := x.read(func(ctx context.Context) error { return x.tenant.FindLaterWrites(ctx, set, shipped) }); err != nil {
+		return nil, errors.Join(err, set.Close())
+	}
+	return set, nil
 }
 
 // momentFlags returns --at and --revision.

@@ -1,4 +1,4 @@
-package backup
+package tenantpast
 
 import (
 	"testing"
@@ -12,13 +12,13 @@ func TestOnlyTheLiveRevisionShowsThatTheBackupIsComplete(t *testing.T) {
 	// The backup was stopped at revision 7, and started again a second ago.
 	restarted := protocol.KeyspaceStatus{Group: 2, Backup: &protocol.KeyspaceBackup{BehindSeconds: 1}}
 	for name, c := range map[string]struct {
-		shipping
+		Shipping
 		want time.Time
 	}{
-		"written meanwhile": {shipping{restarted, 9, asked}, recorded},
-		"idle meanwhile":    {shipping{restarted, 7, asked}, asked},
-		"no leader":         {shipping{status: restarted}, recorded},
-		"another group":     {shipping{protocol.KeyspaceStatus{Group: 3}, 1, asked}, recorded},
+		"written meanwhile": {Shipping{restarted, 9, asked}, recorded},
+		"idle meanwhile":    {Shipping{restarted, 7, asked}, asked},
+		"no leader":         {Shipping{status: restarted}, recorded},
+		"another group":     {Shipping{protocol.KeyspaceStatus{Group: 3}, 1, asked}, recorded},
 	} {
 		if got, err := c.complete(2, 7, recorded); err != nil || !got.Equal(c.want) {
 			t.Errorf("%s: complete up to %v, %v", name, got, err)

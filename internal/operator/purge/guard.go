@@ -26,6 +26,7 @@ var (
 // made. Nothing has been erased.
 type PreflightError struct{ Err error }
 
+// Error returns the text of the cause.
 func (e *PreflightError) Error() string { return e.Err.Error() }
 
 // Unwrap returns the cause.
@@ -34,6 +35,7 @@ func (e *PreflightError) Unwrap() error { return e.Err }
 // EraseError means that the erasure itself has failed. Some of the data may be gone.
 type EraseError struct{ Err error }
 
+// Error returns the text of the cause.
 func (e *EraseError) Error() string { return e.Err.Error() }
 
 // Unwrap returns the cause.

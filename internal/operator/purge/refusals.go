@@ -21,6 +21,7 @@ type NotFoundError struct {
 	Others []string
 }
 
+// Error gives the reason for the refusal.
 func (e *NotFoundError) Error() string {
 	if len(e.Others) > 0 {
 		return fmt.Sprintf("%v: it has nothing of the last keyspace %s", backup.ErrNoMoment, e.Name)
@@ -37,6 +38,7 @@ type UnknownTenantError struct {
 	Groups []wire.GroupID
 }
 
+// Error gives the reason for the refusal.
 func (e *UnknownTenantError) Error() string {
 	return fmt.Sprintf("the backup has the groups %v under the name %s, and no catalog that can be read says whose they are",
 		e.Groups, e.Name)
@@ -55,6 +57,7 @@ type NotDeletedError struct {
 	Purges []textutil.Command
 }
 
+// Error gives the reason for the refusal.
 func (e *NotDeletedError) Error() string {
 	if len(e.InCluster) == 0 {
 		return fmt.Sprintf("keyspace %s (groups %v) is not deleted in the saved catalog", e.Name, e.Groups)

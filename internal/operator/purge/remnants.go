@@ -70,6 +70,7 @@ type IncompleteError struct {
 	Seen, Unchecked []string
 }
 
+// Error names the places.
 func (e *IncompleteError) Error() string {
 	if len(e.Seen) == 0 {
 		return fmt.Sprintf("the purge may not be complete: %s, but the data may also be in %s",

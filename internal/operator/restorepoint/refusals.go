@@ -10,6 +10,7 @@ import (
 // ReadError means that the backup could not produce the requested state.
 type ReadError struct{ Err error }
 
+// Error returns the text of the cause.
 func (e *ReadError) Error() string { return e.Err.Error() }
 
 // Unwrap returns the error of the backup.
@@ -23,6 +24,7 @@ type EmptyError struct {
 	Timeline string
 }
 
+// Error gives the reason for the refusal.
 func (e *EmptyError) Error() string {
 	return fmt.Sprintf("the last keyspace %s was never written to, but the backup has an earlier one up to revision %d",
 		e.Name, e.Earlier.Revision)
@@ -31,6 +33,7 @@ func (e *EmptyError) Error() string {
 // NoBaseError means that the live keyspace is wanted, but only an earlier one is in the backup.
 type NoBaseError struct{ Name string }
 
+// Error gives the reason for the refusal.
 func (e *NoBaseError) Error() string {
 	return fmt.Sprintf("the backup has no base snapshot of the keyspace that is called %s now, only of an earlier one", e.Name)
 }
@@ -42,6 +45,7 @@ type BehindError struct {
 	Running  protocol.KeyspaceStatus
 }
 
+// Error gives the reason for the refusal.
 func (e *BehindError) Error() string {
 	return fmt.Sprintf("%v: it ends at revision %d, and the nodes have revision %d in keyspace %s",
 		backup.ErrNoMoment, e.Revision, e.Running.Revision, e.Running.Name)
@@ -58,6 +62,7 @@ type LostEndError struct {
 	Revision int64
 }
 
+// Error returns the text of the cause.
 func (e *LostEndError) Error() string { return e.Err.Error() }
 
 // Unwrap returns the evidence.

@@ -14,6 +14,7 @@ var ErrUnknownName = fmt.Errorf("%w: it has no keyspace of that name", backup.Er
 // LostObjectsError means that objects that the cluster has uploaded are missing from the backup.
 type LostObjectsError struct{ Err error }
 
+// Error returns the text of the cause.
 func (e *LostObjectsError) Error() string { return e.Err.Error() }
 
 // Unwrap returns the evidence.
@@ -43,6 +44,7 @@ type UncertainError struct {
 	Complete time.Time
 }
 
+// Error gives the reason for the refusal.
 func (e *UncertainError) Error() string {
 	switch e.Doubt {
 	case OtherSite:

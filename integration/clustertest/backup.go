@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/util/syncutil"
 	"flotilla/snapshotstream/archive"
 )
 
@@ -19,7 +18,7 @@ import (
 func (c *Cluster) Backup() (archive string) {
 	c.t.Helper()
 	c.backups++
-	path := filepath.Join(c.dir, fmt.Sprintf("backup-%d.snap", c.backups))
+	path := filepath.Join(c.rig.Dir, fmt.Sprintf("backup-%d.snap", c.backups))
 	if err := c.save(path); err != nil {
 		c.t.Fatalf("back up the cluster: %v", err)
 	}
@@ -58,12 +57,13 @@ func (c *Cluster) saveGroup(file *archive.File, id flotilla.GroupID) error {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	err := errors.New("it has no leader")
-	for ; ctx.Err() == nil; _ = syncutil.Sleep(ctx, 10*delay) {
+	often.Wait(ctx, func() bool {
 		for _, at := range c.Running() {
-			node := c.running[at]
+			node := c.rig.Nodes[at]
 			if row, _ := node.View().FindGroup(id); row.Deleted {
 				file.Skip()
-				return nil
+				err = nil
+				return true
 			}
 			if !c.leads(at, id) {
 				continue
@@ -73,13 +73,14 @@ func (c *Cluster) saveGroup(file *archive.File, id flotilla.GroupID) error {
 			_, err = node.Group(id).Export(ctx, &export)
 			if err == nil {
 				_, err = file.Add(&export)
-				return err
+				return true
 			}
 			if flotilla.CodeOf(err) == flotilla.CodeBadRequest { // the machine is no Snapshotter
-				return err
+				return true
 			}
 		}
-	}
+		return false
+	})
 	return err
 }
 
@@ -88,22 +89,20 @@ func (c *Cluster) saveGroup(file *archive.File, id flotilla.GroupID) error {
 // the ids, addresses and directories of the old ones.
 func (c *Cluster) Restore(archive string) {
 	c.t.Helper()
-	nodes := map[flotilla.NodeID]string{}
-	for id := range c.size {
-		c.Wipe(id + 1)
-		nodes[id+1] = addr(id + 1)
+	for _, id := range c.rig.IDs() {
+		c.Wipe(id)
 	}
 	c.Heal()
-	c.founders = nil
+	c.rig.Founders = map[flotilla.NodeID]string{} // a restored cluster has none
 	clear(c.wiped)
 
 	stopped := time.Now()
-	for id := range nodes {
+	for id := range c.rig.Addrs {
 		_, err := flotilla.Restore(context.Background(), flotilla.RestoreConfig{
 			Archive:  archive,
 			Dir:      c.Dir(id),
 			NodeID:   id,
-			Nodes:    nodes,
+			Nodes:    c.rig.Addrs,
 			CADir:    c.caDir(),
 			BumpTime: stopped,
 		})

@@ -16,38 +16,27 @@ package clustertest
 import (
 	"context"
 	"fmt"
-	"maps"
 	"os"
-	"path/filepath"
-	"slices"
 	"testing"
 	"time"
 
 	"flotilla"
-	"flotilla/internal/util/syncutil"
-	"flotilla/quictransport/quictest"
+	"flotilla/internal/testutil/noderig"
+	"flotilla/internal/testutil/poll"
 )
 
-const (
-	// timeout bounds every wait, generously enough for a starved machine.
-	timeout = 2 * time.Minute
-	// delay is how long a datagram takes from one node to another.
-	delay = time.Millisecond
-)
+// timeout bounds every wait, generously enough for a starved machine.
+const timeout = 2 * time.Minute
+
+// often is the schedule on which the cluster checks a condition.
+var often = poll.Every(10 * noderig.PeerDelay)
 
 // Cluster is a running cluster. Its methods must be called from the test's goroutine, because they
 // fail the test on an error.
 type Cluster struct {
-	t       testing.TB
-	config  func(flotilla.NodeID) flotilla.Config
-	dir     string
-	network *quictest.Network
-	// founders has the addresses of the nodes that bootstrapped the cluster. Later nodes join it.
-	// A restored cluster has no founders.
-	founders map[flotilla.NodeID]string
-	// size counts all nodes, also those that are stopped. Their ids are 1 to size.
-	size    flotilla.NodeID
-	running map[flotilla.NodeID]*flotilla.Host
+	t      testing.TB
+	config func(flotilla.NodeID) flotilla.Config
+	rig    *noderig.Cluster[*flotilla.Host]
 	// wiped has the nodes that have not run since Wipe, and joining those of them that Restart has
 	// started and that wait for their admission.
 	wiped   map[flotilla.NodeID]bool
@@ -81,31 +70,22 @@ func StartEach(t testing.TB, n int, config func(flotilla.NodeID) flotilla.Config
 	}
 
 	c := &Cluster{
-		t:        t,
-		config:   config,
-		dir:      t.TempDir(),
-		network:  quictest.NewNetwork(delay),
-		size:     flotilla.NodeID(n),
-		founders: map[flotilla.NodeID]string{},
-		running:  map[flotilla.NodeID]*flotilla.Host{},
-		wiped:    map[flotilla.NodeID]bool{},
-		joining:  map[flotilla.NodeID]*opening{},
-		cut:      map[link]bool{},
+		t:       t,
+		config:  config,
+		wiped:   map[flotilla.NodeID]bool{},
+		joining: map[flotilla.NodeID]*opening{},
+		cut:     map[link]bool{},
 	}
+	c.rig = noderig.New(noderig.Simulate(t, noderig.PeerDelay), noderig.Options[*flotilla.Host]{
+		Nodes: n,
+		Start: c.awaitOpen,
+		Kill:  (*flotilla.Host).Kill,
+	})
 	t.Cleanup(func() {
-		defer c.network.Close()
 		for id := range c.joining {
 			c.cancelJoin(id)
 		}
-		for id, node := range c.running {
-			if err := node.Kill(); err != nil {
-				t.Errorf("end node %d: %v", id, err)
-			}
-		}
 	})
-	for id := range c.size {
-		c.founders[id+1] = addr(id + 1)
-	}
 	c.openAll()
 	return c
 }
@@ -113,16 +93,13 @@ func StartEach(t testing.TB, n int, config func(flotilla.NodeID) flotilla.Config
 // openAll starts all nodes, and waits until they are ready.
 func (c *Cluster) openAll() {
 	c.t.Helper()
-	for id := range c.size {
-		c.open(id + 1)
+	for _, id := range c.rig.IDs() {
+		c.open(id)
 	}
-	for id := range c.size {
-		c.WaitReady(id + 1)
+	for _, id := range c.rig.IDs() {
+		c.WaitReady(id)
 	}
 }
-
-// addr is where node id listens on the simulated network.
-func addr(id flotilla.NodeID) string { return fmt.Sprintf("127.0.%d.%d:7400", id>>8, id&0xff) }
 
 func (c *Cluster) check(what string, id flotilla.NodeID, err error) {
 	c.t.Helper()
@@ -135,13 +112,13 @@ func (c *Cluster) check(what string, id flotilla.NodeID, err error) {
 // node was wiped and is still joining, Node waits for its admission.
 func (c *Cluster) Node(id flotilla.NodeID) *flotilla.Host {
 	c.t.Helper()
-	if o := c.joining[id]; o != nil {
-		c.finishOpen(id, o)
+	if c.joining[id] != nil {
+		c.rig.Start(id)
 	}
-	if c.running[id] == nil {
+	if c.rig.Nodes[id] == nil {
 		c.t.Fatalf("node %d does not run", id)
 	}
-	return c.running[id]
+	return c.rig.Nodes[id]
 }
 
 // Running returns the ids of the nodes that run, sorted. It omits a node for which Node would wait.
@@ -149,49 +126,45 @@ func (c *Cluster) Running() []flotilla.NodeID {
 	c.t.Helper()
 	for id, o := range c.joining {
 		if o.isDone() {
-			c.finishOpen(id, o)
+			c.rig.Start(id)
 		}
 	}
-	return slices.Sorted(maps.Keys(c.running))
+	return c.rig.Running()
 }
 
 // Dir returns a node's data directory.
-func (c *Cluster) Dir(id flotilla.NodeID) string {
-	return filepath.Join(c.dir, fmt.Sprint("node-", id))
-}
+func (c *Cluster) Dir(id flotilla.NodeID) string { return c.rig.DirOf(id) }
 
 // WaitReady waits until a node is ready.
 func (c *Cluster) WaitReady(id flotilla.NodeID) {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
-	defer cancel()
-	c.check("wait for", id, c.Node(id).WaitReady(ctx))
+	noderig.AwaitReady(c.t, c.Node(id), timeout)
 }
 
 // Leader waits until a node leads the group with a majority behind it, and returns that node. So it
 // never returns a leader that was cut off and has yet to notice.
 func (c *Cluster) Leader(group flotilla.GroupID) flotilla.NodeID {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
-	defer cancel()
-	for ; ctx.Err() == nil; _ = syncutil.Sleep(ctx, 10*delay) {
+	var leader flotilla.NodeID
+	often.For(timeout).Until(c.t, fmt.Sprintf("group %d has a leader", group), func() bool {
 		for _, id := range c.Running() {
 			if c.leads(id, group) {
-				return id
+				leader = id
+				return true
 			}
 		}
-	}
-	c.t.Fatalf("group %d has no leader after %v", group, timeout)
-	return 0
+		return false
+	})
+	return leader
 }
 
 // leads reports whether node id leads the group, and a majority of the voters can reach it and
 // follow it.
 func (c *Cluster) leads(id flotilla.NodeID, group flotilla.GroupID) bool {
-	own, _ := c.running[id].Replica(group)
+	own, _ := c.rig.Nodes[id].Replica(group)
 	following := 0
 	for _, voter := range own.Voters {
-		if node := c.running[voter]; node != nil && !c.cut[link{id, voter}] {
+		if node := c.rig.Nodes[voter]; node != nil && !c.cut[link{id, voter}] {
 			if theirs, _ := node.Replica(group); theirs.Leader == id && theirs.Term == own.Term {
 				following++
 			}
@@ -209,19 +182,16 @@ func (c *Cluster) Stop(id flotilla.NodeID) {
 		return
 	}
 	node := c.Node(id)
-	delete(c.running, id)
+	delete(c.rig.Nodes, id)
 	c.check("stop", id, node.Close(ctx))
 }
 
 // Kill stops a node as kill -9 would. The others notice after an election timeout.
 func (c *Cluster) Kill(id flotilla.NodeID) {
 	c.t.Helper()
-	if c.cancelJoin(id) {
-		return
+	if !c.cancelJoin(id) {
+		c.rig.Kill(id)
 	}
-	node := c.Node(id)
-	delete(c.running, id)
-	c.check("kill", id, node.Kill())
 }
 
 // Wipe kills a node if it runs, and removes its data directory, as if its disk were lost. Files
@@ -242,13 +212,13 @@ func (c *Cluster) Wipe(id flotilla.NodeID) {
 
 func (c *Cluster) checkExists(id flotilla.NodeID) {
 	c.t.Helper()
-	if id < 1 || id > c.size {
+	if c.rig.Addrs[id] == "" {
 		c.t.Fatalf("the cluster has no node %d", id)
 	}
 }
 
 func (c *Cluster) isStarted(id flotilla.NodeID) bool {
-	return c.running[id] != nil || c.joining[id] != nil
+	return c.rig.Nodes[id] != nil || c.joining[id] != nil
 }
 
 // Restart starts a node from its directory, with new state machines. If the node runs, it is
@@ -267,21 +237,17 @@ func (c *Cluster) Restart(id flotilla.NodeID) {
 // to it automatically.
 func (c *Cluster) Join() flotilla.NodeID {
 	c.t.Helper()
-	c.size++
-	c.open(c.size)
-	c.WaitReady(c.size)
-	return c.size
+	id := c.rig.AddJoiner()
+	c.open(id)
+	c.WaitReady(id)
+	return id
 }
 
 // Partition cuts the network between the given nodes and all others, until Heal. The given nodes
 // still reach each other.
 func (c *Cluster) Partition(side ...flotilla.NodeID) {
-	for other := flotilla.NodeID(1); other <= c.size; other++ {
-		if slices.Contains(side, other) {
-			continue
-		}
+	for _, other := range c.rig.Partition(side...) {
 		for _, id := range side {
-			c.network.Cut(addr(id), addr(other))
 			c.cut[link{id, other}], c.cut[link{other, id}] = true, true
 		}
 	}
@@ -289,6 +255,6 @@ func (c *Cluster) Partition(side ...flotilla.NodeID) {
 
 // Heal ends all partitions.
 func (c *Cluster) Heal() {
-	c.network.Heal()
+	c.rig.Net.Heal()
 	clear(c.cut)
 }

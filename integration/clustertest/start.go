@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/util/syncutil"
 )
 
 // joinPatience is how long Restart waits for a wiped node that the cluster neither admits nor lists
@@ -48,46 +47,33 @@ func (c *Cluster) open(id flotilla.NodeID) {
 
 	c.joining[id] = o
 	// A wiped founder does not wait in Open, but while it runs.
-	if c.wiped[id] && c.founders[id] == "" && c.mustWait(id, o) {
+	if c.wiped[id] && !c.rig.IsFounder(id) && c.mustWait(id, o) {
 		return
 	}
-	c.finishOpen(id, o)
+	c.rig.Start(id)
 }
 
 func (c *Cluster) configOf(id flotilla.NodeID) flotilla.Config {
 	c.t.Helper()
 	cfg := c.config(id)
-	cfg.NodeID, cfg.Dir, cfg.CADir = id, c.Dir(id), c.caDir()
-	cfg.Listen, cfg.Conn = addr(id), c.network.Listen(c.t, addr(id))
-	if c.founders[id] != "" {
-		cfg.InitialCluster = c.founders
+	cfg.CADir = c.caDir()
+	if c.rig.IsFounder(id) {
 		// A test's network has no earlier cluster.
 		cfg.FoundingWait = cmp.Or(cfg.FoundingWait, -1)
-	} else {
-		for other := range c.size {
-			cfg.Join = append(cfg.Join, addr(other+1))
-		}
 	}
-	if cfg.Logger != nil {
-		cfg.Logger = cfg.Logger.With("node", id)
-	}
-	return cfg
+	return c.rig.Config(id, cfg)
 }
 
-func (c *Cluster) caDir() string { return filepath.Join(c.dir, "ca") }
+func (c *Cluster) caDir() string { return filepath.Join(c.rig.Dir, "ca") }
 
 // mustWait reports whether node id has to wait for its admission. It blocks until that is clear.
 func (c *Cluster) mustWait(id flotilla.NodeID, o *opening) bool {
-	for end := time.Now().Add(joinPatience); !o.isDone(); _ = syncutil.Sleep(context.Background(), 10*delay) {
-		if c.isListedAsWaiting(id) || time.Now().After(end) {
-			return true
-		}
-	}
-	return false
+	often.For(joinPatience).Wait(context.Background(), func() bool { return o.isDone() || c.isListedAsWaiting(id) })
+	return !o.isDone()
 }
 
 func (c *Cluster) isListedAsWaiting(id flotilla.NodeID) bool {
-	for _, member := range c.running {
+	for _, member := range c.rig.Nodes {
 		if slices.Contains(member.Health().Waiting, id) {
 			return true
 		}
@@ -95,16 +81,16 @@ func (c *Cluster) isListedAsWaiting(id flotilla.NodeID) bool {
 	return false
 }
 
-// finishOpen waits until Open has returned, and adds the node to those that run.
-func (c *Cluster) finishOpen(id flotilla.NodeID, o *opening) {
-	c.t.Helper()
+// awaitOpen completes the start that open has begun. The rig calls it, and then counts the node as
+// running.
+func (c *Cluster) awaitOpen(id flotilla.NodeID) (*flotilla.Host, error) {
+	o := c.joining[id]
 	defer o.cancel()
 	defer time.AfterFunc(timeout, o.cancel).Stop()
 	<-o.done
 	delete(c.joining, id)
-	c.check("start", id, o.err)
 	delete(c.wiped, id)
-	c.running[id] = o.node
+	return o.node, o.err
 }
 
 // cancelJoin ends the wait of a node that is joining, and reports whether that has stopped the
@@ -119,7 +105,7 @@ func (c *Cluster) cancelJoin(id flotilla.NodeID) (stopped bool) {
 	o.cancel()
 	<-o.done
 	if endedByItself || o.err == nil {
-		c.finishOpen(id, o)
+		c.rig.Start(id)
 		return false
 	}
 	delete(c.joining, id)

@@ -15,14 +15,11 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"maps"
 	"math"
 	"net"
-	"path/filepath"
-	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -34,8 +31,9 @@ import (
 	"flotilla"
 	"flotilla/internal/host/probe"
 	"flotilla/internal/node"
+	"flotilla/internal/testutil/noderig"
+	"flotilla/internal/testutil/poll"
 	"flotilla/internal/testutil/testenv"
-	"flotilla/internal/util/syncutil"
 	"flotilla/kv"
 	"flotilla/quictransport/pki"
 	"flotilla/server"
@@ -54,7 +52,7 @@ const timeout = 2 * time.Minute
 // electionTimeout returns the nodes' election timeout, which also bounds a handshake between them.
 // On a starved machine with the race detector, a handshake takes seconds of real time.
 func (c *Cluster) electionTimeout() time.Duration {
-	if c.network == (loopback{}) && testenv.Race() {
+	if !c.rig.Net.IsSimulated() && testenv.Race() {
 		return 4 * time.Second
 	}
 	return time.Second
@@ -121,18 +119,18 @@ type Cluster struct {
 
 	t       testing.TB
 	options Options
-	network network
-	dir     string
-	// For every node that has ever run, peers has the UDP address for other nodes, and addrs the
-	// address of etcd's API. founders is the part of peers with which the cluster was bootstrapped.
-	peers, addrs, founders map[flotilla.NodeID]string
-	nodes                  map[flotilla.NodeID]*Node
+	rig     *noderig.Cluster[*Node]
+	// etcdAddrs has the address of etcd's API for every node that has ever run.
+	etcdAddrs map[flotilla.NodeID]string
+	// poolsEmptied is true once NativeConfig has emptied the sync.Pools for this cluster's bubble.
+	// The clusters of a network share it.
+	poolsEmptied *bool
 }
 
 // Start returns a ready cluster on loopback, with the keyspace "default". It ends with the test.
 func Start(t testing.TB, o Options) *Cluster {
 	t.Helper()
-	return startOn(t, loopback{}, o)
+	return startOn(t, noderig.Loopback(t), o)
 }
 
 // Simulate is like Start, but uses a simulated network. Call it inside a testing/synctest bubble,
@@ -141,16 +139,34 @@ func Start(t testing.TB, o Options) *Cluster {
 func Simulate(t testing.TB, o Options) *Cluster {
 	t.Helper()
 	o.Complete = true
-	return startOn(t, newSimulated(t, o.RoundTrip), o)
+	return startOn(t, noderig.Simulate(t, cmp.Or(o.RoundTrip/2, noderig.PeerDelay)), o)
 }
 
-func startOn(t testing.TB, on network, o Options) *Cluster {
+func startOn(t testing.TB, on *noderig.Network, o Options) *Cluster {
 	t.Helper()
-	ca, err := pki.CreateCA("test")
-	must(t, err)
-	c := bootstrap(t, on, ca, o)
+	c := newCluster(t, on, o)
+	c.bootstrap()
 	if !o.NoKeyspaces {
 		c.Create(etcd.DefaultKeyspace)
+	}
+	return c
+}
+
+// newCluster returns a cluster with a CA of its own, and starts no node.
+func newCluster(t testing.TB, on *noderig.Network, o Options) *Cluster {
+	t.Helper()
+	c := &Cluster{t: t, options: o, etcdAddrs: map[flotilla.NodeID]string{}, poolsEmptied: new(bool)}
+	c.rig = noderig.New(on, noderig.Options[*Node]{
+		Nodes:      max(o.Nodes, 1),
+		Start:      c.start,
+		Kill:       c.kill,
+		Validity:   o.Validity,
+		HostNames:  []string{Domain, "*." + Domain},
+		OneMachine: true,
+	})
+	c.CA = c.rig.CA
+	if o.Replaces != nil {
+		maps.Copy(c.etcdAddrs, o.Replaces.etcdAddrs)
 	}
 	return c
 }
@@ -160,17 +176,27 @@ func startOn(t testing.TB, on network, o Options) *Cluster {
 // disaster: o.Host can restore a node's directory before its first start.
 func (c *Cluster) Beside(o Options) *Cluster {
 	c.t.Helper()
-	o.Complete = o.Complete || c.options.Complete
-	return bootstrap(c.t, c.network, c.CA, o)
+	other := c.neighbour(o)
+	other.CA = c.CA
+	other.bootstrap()
+	return other
 }
 
 // OtherSite is like Beside, but the new cluster has a CA of its own.
 func (c *Cluster) OtherSite(o Options) *Cluster {
 	c.t.Helper()
-	ca, err := pki.CreateCA("test")
-	c.check(err)
+	other := c.neighbour(o)
+	other.bootstrap()
+	return other
+}
+
+// neighbour is newCluster on the network of c.
+func (c *Cluster) neighbour(o Options) *Cluster {
+	c.t.Helper()
 	o.Complete = o.Complete || c.options.Complete
-	return bootstrap(c.t, c.network, ca, o)
+	other := newCluster(c.t, c.rig.Net, o)
+	other.poolsEmptied = c.poolsEmptied
+	return other
 }
 
 // StandbyCredentials returns a directory with a client certificate that allows another cluster to
@@ -185,55 +211,24 @@ func (c *Cluster) StandbyCredentials() (dir string) {
 }
 
 // bootstrap starts the first nodes of a cluster, and waits until they are ready.
-func bootstrap(t testing.TB, on network, ca *pki.Authority, o Options) *Cluster {
-	t.Helper()
-	c := &Cluster{
-		CA:      ca,
-		t:       t,
-		options: o,
-		network: on,
-		dir:     t.TempDir(),
-		peers:   map[flotilla.NodeID]string{},
-		addrs:   map[flotilla.NodeID]string{},
-		nodes:   map[flotilla.NodeID]*Node{},
+func (c *Cluster) bootstrap() {
+	c.t.Helper()
+	// Ranging over the map varies the order of the starts between runs.
+	for id := range c.rig.Addrs {
+		c.rig.Start(id)
 	}
-	if o.Replaces != nil {
-		maps.Copy(c.addrs, o.Replaces.addrs)
-	}
-
-	sockets := map[flotilla.NodeID]net.PacketConn{}
-	for id := flotilla.NodeID(max(o.Nodes, 1)); id > 0; id-- {
-		sockets[id] = on.ListenUDP(t, "")
-		c.peers[id] = sockets[id].LocalAddr().String()
-	}
-
-	c.founders = maps.Clone(c.peers)
-	t.Cleanup(func() {
-		for id := range c.nodes {
-			c.Kill(id)
-		}
-	})
-	for id, socket := range sockets {
-		c.check(c.start(id, socket))
-	}
-
-	for _, n := range c.nodes {
+	for _, n := range c.rig.Nodes {
 		c.awaitReady(n)
 	}
-	return c
 }
 
 func (c *Cluster) awaitReady(n *Node) {
 	c.t.Helper()
-	select {
-	case <-n.Host.Ready():
-	case <-time.After(timeout):
-		c.t.Fatalf("node %d is not ready: %v", n.Host.NodeID(), n.Host.Err())
-	}
+	noderig.AwaitReady(c.t, n.Host, timeout)
 	// Tasks of the node also wait for Ready, such as the one that records events. A simulated node
 	// commits a command in no time, so the test could run ahead of those tasks. Wait until they
 	// have all blocked.
-	if _, inBubble := c.network.(*simulated); inBubble {
+	if c.rig.Net.IsSimulated() {
 		synctest.Wait()
 	}
 }
@@ -245,94 +240,83 @@ func (c *Cluster) check(err error) {
 	}
 }
 
-func (c *Cluster) credentials(b *pki.Bundle, err error) *pki.Credentials {
+// start runs a node on its directory and its addresses, and does not wait until it is ready.
+func (c *Cluster) start(id flotilla.NodeID) (*Node, error) {
 	c.t.Helper()
-	c.check(err)
-	loaded, err := b.Credentials()
-	c.check(err)
-	return loaded
-}
-
-// start runs a node on its directory and its addresses, and does not wait until it is ready. An
-// initial node starts with the list of founders, and any other joins the running nodes.
-func (c *Cluster) start(id flotilla.NodeID, socket net.PacketConn) error {
-	c.t.Helper()
-	cfg := c.nodeConfig(id, socket)
+	cfg := c.nodeConfig(id)
 	ctx, cancel := context.WithTimeout(c.t.Context(), timeout)
 	defer cancel()
 	// The probe carries hooks for tests into the node. On a simulated network, the sockets that the
 	// node opens as a client must be simulated too.
 	p := probe.From(ctx)
-	if c.network != (loopback{}) {
-		p.ClientSocket = func() net.PacketConn { return c.network.ListenUDP(c.t, "") }
+	if c.rig.Net.IsSimulated() {
+		p.ClientSocket = c.rig.Net.NewSocket
 	}
 
 	if c.options.NoKeyspaces {
-		return c.startService(probe.With(ctx, p), id, cfg)
+		return startService(probe.With(ctx, p), cfg)
 	}
 	n, err := node.Start(probe.With(ctx, p), *cfg)
 	if err != nil {
-		return err
+		return nil, err
 	}
-
-	c.nodes[id] = &Node{
+	return &Node{
 		Host: n.Host, Keyspaces: n.Keyspaces, Server: n.Etcd(), Links: n.Links(),
-		Addr: c.addrs[id], Dir: cfg.Host.Dir, HTTPAddr: n.HTTPAddr, kill: n.Kill,
-	}
-	return nil
+		Addr: c.etcdAddrs[id], Dir: cfg.Host.Dir, HTTPAddr: n.HTTPAddr, kill: n.Kill,
+	}, nil
 }
 
 // startService is the end of start for Options.NoKeyspaces.
-func (c *Cluster) startService(ctx context.Context, id flotilla.NodeID, cfg *node.Config) error {
+func startService(ctx context.Context, cfg *node.Config) (*Node, error) {
 	err := cfg.EtcdListener.Close()
 	if cfg.HTTPListener != nil {
 		err = errors.Join(err, cfg.HTTPListener.Close())
 	}
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if cfg.Host.NewMachine == nil {
 		cfg.Host.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return kv.New() }
 	}
 	service, err := server.Open(ctx, cfg.Host, cfg.Server)
 	if err != nil {
+		return nil, err
+	}
+	return &Node{Host: service.Host, Dir: cfg.Host.Dir, kill: service.Kill}, nil
+}
+
+// kill ends a node, and returns an error too if the node has caught a panic that is not expected.
+func (c *Cluster) kill(n *Node) error {
+	if err := n.kill(); err != nil || n.Keyspaces == nil {
 		return err
 	}
-	c.nodes[id] = &Node{Host: service.Host, Dir: cfg.Host.Dir, kill: service.Kill}
+	if caught := n.Keyspaces.Guard().Records(); len(caught) > 0 && !c.options.Panics {
+		return fmt.Errorf("%s: %v", caught[0].Fault.Work, caught[0].Fault.Unwrap())
+	}
 	return nil
 }
 
 // nodeConfig opens the listeners of a node, and returns its configuration as Options.Host and
 // Options.Server have edited it.
-func (c *Cluster) nodeConfig(id flotilla.NodeID, socket net.PacketConn) *node.Config {
+func (c *Cluster) nodeConfig(id flotilla.NodeID) *node.Config {
 	c.t.Helper()
-	ip, _, _ := net.SplitHostPort(c.peers[id])
 	cfg := &node.Config{
-		EtcdListener: c.listen(c.addrs[id]),
+		EtcdListener: c.listen(c.etcdAddrs[id]),
 		Memory:       c.options.Memory,
 		FreeSpace:    c.options.FreeSpace,
 		Bare:         !c.options.Complete,
 	}
-	c.addrs[id] = cfg.EtcdListener.Addr().String()
-	cfg.Host = flotilla.Config{
-		Dir:             filepath.Join(c.dir, fmt.Sprint(id)),
-		NodeID:          id,
-		Cluster:         "test",
-		Listen:          c.peers[id],
-		Conn:            socket,
+	c.etcdAddrs[id] = cfg.EtcdListener.Addr().String()
+	c.rig.CA = c.CA // the test may have replaced it
+	cfg.Host = c.rig.Config(id, flotilla.Config{
 		Groups:          1,
 		FoundingWait:    -1,
 		Heartbeat:       100 * time.Millisecond,
 		ElectionTimeout: c.electionTimeout(),
 		EtcdAddr:        c.URL(id),
-		TLS: pki.NewSource(c.credentials(c.CA.IssueNode(
-			"test", id, []string{ip, Domain, "*." + Domain}, cmp.Or(c.options.Validity, time.Hour),
-		))),
-	}
-	if c.founders[id] != "" {
-		cfg.Host.InitialCluster = c.founders
-	} else {
-		cfg.Host.Join = c.runningPeers()
+	})
+	if !c.rig.IsFounder(id) {
+		cfg.Host.Join = c.runningPeers() // a dead address would delay the join
 	}
 
 	cfg.Etcd.Plain = !c.options.TLS
@@ -347,7 +331,7 @@ func (c *Cluster) nodeConfig(id flotilla.NodeID, socket net.PacketConn) *node.Co
 		// not keyspaces here, so that Options.Host can wrap NewMachine below.
 		cfg.Host.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return kv.New() }
 		cfg.Etcd.ElectionTimeout = time.Second
-	} else if c.network == (loopback{}) {
+	} else if !c.rig.Net.IsSimulated() {
 		cfg.HTTPListener = c.Listen()
 		cfg.Server.LocalNames = true
 	}
@@ -363,80 +347,63 @@ func (c *Cluster) nodeConfig(id flotilla.NodeID, socket net.PacketConn) *node.Co
 }
 
 // Running returns the nodes that are not killed, sorted.
-func (c *Cluster) Running() []flotilla.NodeID { return slices.Sorted(maps.Keys(c.nodes)) }
+func (c *Cluster) Running() []flotilla.NodeID { return c.rig.Running() }
 
-func (c *Cluster) runningPeers() (addrs []string) {
-	for _, id := range c.Running() {
-		addrs = append(addrs, c.peers[id])
-	}
-	return addrs
-}
+func (c *Cluster) runningPeers() []string { return c.rig.AddrsOf(c.Running()...) }
 
 // Join starts a node with the next id and an empty directory, and waits until it is ready. Its
 // replicas arrive later.
 func (c *Cluster) Join() flotilla.NodeID {
 	c.t.Helper()
-	id := flotilla.NodeID(len(c.peers) + 1)
-	socket := c.network.ListenUDP(c.t, "")
-	c.peers[id] = socket.LocalAddr().String()
-	c.check(c.start(id, socket))
-	c.awaitReady(c.nodes[id])
+	id := c.rig.AddJoiner()
+	c.rig.Start(id)
+	c.awaitReady(c.Node(id))
 	return id
 }
 
 // Node returns a node, or nil while it is killed.
-func (c *Cluster) Node(id flotilla.NodeID) *Node { return c.nodes[id] }
+func (c *Cluster) Node(id flotilla.NodeID) *Node { return c.rig.Nodes[id] }
 
 // URL returns the URL at which a node serves etcd's API.
 func (c *Cluster) URL(id flotilla.NodeID) string {
 	if c.options.TLS {
-		return "https://" + c.addrs[id]
+		return "https://" + c.etcdAddrs[id]
 	}
-	return "http://" + c.addrs[id]
+	return "http://" + c.etcdAddrs[id]
 }
 
 // Kill stops a node as a crash would. Unless it is restarted, it is permanently lost.
 func (c *Cluster) Kill(id flotilla.NodeID) {
 	c.t.Helper()
-	n := c.nodes[id]
-	delete(c.nodes, id)
-	c.check(n.kill())
-	if n.Keyspaces == nil {
-		return
-	}
-	if caught := n.Keyspaces.Guard().Records(); len(caught) > 0 && !c.options.Panics {
-		c.t.Errorf("node %d: %s: %v", id, caught[0].Fault.Work, caught[0].Fault.Unwrap())
-	}
+	c.rig.Kill(id)
 }
 
 // Restart starts a killed node. It does not wait until the node is ready.
 func (c *Cluster) Restart(id flotilla.NodeID) {
 	c.t.Helper()
-	c.check(c.TryRestart(id))
+	c.rig.Start(id)
 }
 
 // TryRestart is like Restart, but returns the error if the node refuses to start.
 func (c *Cluster) TryRestart(id flotilla.NodeID) error {
 	c.t.Helper()
-	return c.start(id, c.network.ListenUDP(c.t, c.peers[id]))
+	return c.rig.TryStart(id)
 }
 
 // atAnyNode calls try with each running node, in repeated rounds, until one call succeeds. It fails
 // the test after the timeout.
 func (c *Cluster) atAnyNode(try func(context.Context, *flotilla.Host) error) {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.t.Context(), timeout)
-	defer cancel()
-	var err error
-	for ; ctx.Err() == nil; _ = syncutil.Sleep(ctx, 10*time.Millisecond) {
-		for _, n := range c.nodes {
+	c.check(poll.Every(10*time.Millisecond).For(timeout).Retry(c.t.Context(), func(ctx context.Context) error {
+		err := errors.New("no node runs")
+		for _, n := range c.rig.Nodes {
 			err = try(ctx, n.Host)
 			if err == nil {
-				return
+				break
 			}
 		}
-	}
-	c.t.Fatal(err)
+		return err
+	}))
 }
 
 // Create creates a keyspace unless it exists, and returns its group. The name may have been used
@@ -476,10 +443,13 @@ func (c *Cluster) Leader(keyspace string) (leader flotilla.NodeID) {
 // ClientTLS returns the configuration of a client with a new certificate.
 func (c *Cluster) ClientTLS(rights pki.Rights) *tls.Config {
 	c.t.Helper()
-	roots := x509.NewCertPool()
-	roots.AddCert(c.CA.Certificate)
-	client := c.credentials(c.CA.IssueClientWithRights("test", rights, time.Hour))
-	return &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{client.Certificate}}
+	bundle, err := c.CA.IssueClientWithRights("test", rights, time.Hour)
+	c.check(err)
+	client, err := bundle.Credentials()
+	c.check(err)
+	conf := c.AnonymousTLS()
+	conf.Certificates = []tls.Certificate{client.Certificate}
+	return conf
 }
 
 // Dial returns a connection to a keyspace through a node, with all rights. The given options
@@ -490,7 +460,7 @@ func (c *Cluster) Dial(node flotilla.NodeID, keyspace string, options ...grpc.Di
 	if c.options.TLS {
 		security = credentials.NewTLS(c.ClientTLS(pki.AllRights()))
 	}
-	conn, err := grpc.NewClient("passthrough:///"+c.addrs[node], append([]grpc.DialOption{
+	conn, err := grpc.NewClient("passthrough:///"+c.etcdAddrs[node], append([]grpc.DialOption{
 		grpc.WithTransportCredentials(security), grpc.WithAuthority(keyspace + "." + Domain), grpc.WithNoProxy(),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)), grpc.WithContextDialer(c.DialTCP),
 	}, options...)...)

@@ -162,7 +162,7 @@ func (c *Cluster) SetOpen(keyspace string, open bool) {
 func (c *Cluster) changeAccess(keyspace string, change func(context.Context, *steward.Admin) error) {
 	c.t.Helper()
 	c.atAnyNode(func(ctx context.Context, h *flotilla.Host) error { return change(ctx, inside.Admin(h)) })
-	for _, n := range c.nodes {
+	for _, n := range c.rig.Nodes {
 		c.atAnyNode(func(ctx context.Context, _ *flotilla.Host) error {
 			// This read makes node n catch up with the change. atAnyNode is used only because it
 			// retries after errors, so the host that it passes is ignored.

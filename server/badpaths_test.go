@@ -5,8 +5,6 @@ package server
 import (
 	"context"
 	"crypto/rand"
-	"errors"
-	"fmt"
 	"log/slog"
 	mathrand "math/rand/v2"
 	"net"
@@ -14,99 +12,64 @@ import (
 	"net/http/httptest"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/quic-go/quic-go"
-
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/status/causes"
+	"flotilla/internal/testutil/noderig"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/kv"
-	"flotilla/quictransport/pki"
-	"flotilla/quictransport/quictest"
 	"flotilla/raft/wire"
 )
 
 // pathCluster has three real nodes on a simulated network.
 type pathCluster struct {
-	*realCluster
-	sim  *quictest.Network
-	dirs map[wire.NodeID]string
+	*noderig.Cluster[*realNode]
+	t *testing.T
 	// edit, if set, changes the configuration of each node that starts.
 	edit func(*flotilla.Config)
-	// sockets counts those with which the nodes have dialled as clients. firewalled is a node that
-	// none of them reaches.
-	sockets, firewalled atomic.Uint64
+	// firewalled, if set, is the address of a node that the others cannot dial as clients.
+	firewalled atomic.Pointer[string]
 }
 
 func onSimulatedPaths(t *testing.T, test func(*testing.T, *pathCluster)) {
 	testenv.EmptyPools()
 	defer testenv.EmptyPools()
 	synctest.Test(t, func(t *testing.T) {
-		c := &pathCluster{
-			realCluster: newRealCluster(t),
-			sim:         quictest.NewNetwork(time.Millisecond),
-			dirs:        map[wire.NodeID]string{},
-		}
-		t.Cleanup(c.sim.Close)
-		for id := wire.NodeID(1); id <= 3; id++ {
-			c.peers[id] = fmt.Sprintf("127.0.0.%d:7400", id)
-			c.dirs[id] = t.TempDir()
-		}
+		c := &pathCluster{t: t}
+		c.Cluster = noderig.New(noderig.Simulate(t, noderig.PeerDelay), realOptions(3, c.startNode))
 		test(t, c)
 	})
 }
 
 func (c *pathCluster) clientSocket() net.PacketConn {
-	addr := fmt.Sprint("127.0.1.1:", c.sockets.Add(1))
-	c.sim.CutOneWay(addr, c.peers[wire.NodeID(c.firewalled.Load())])
-	return c.sim.Listen(c.t, addr)
+	socket := c.Net.NewSocket()
+	if addr := c.firewalled.Load(); addr != nil {
+		c.Net.CutOneWay(socket.LocalAddr().String(), *addr)
+	}
+	return socket
 }
 
-func (c *pathCluster) start(ids ...wire.NodeID) {
-	for _, id := range ids {
-		n, serverReady := new(realNode), make(chan struct{})
-		n.socket = c.sim.Listen(c.t, c.peers[id])
-		cfg := flotilla.Config{
-			Dir:            c.dirs[id],
-			NodeID:         id,
-			Cluster:        "harbour",
-			InitialCluster: c.peers,
-			Groups:         1,
-			Conn:           n.socket,
-			TLS:            pki.NewSource(c.credentials(id, 90)),
-			Logger:         slog.New(slog.DiscardHandler),
-			NewMachine:     func(flotilla.GroupID) flotilla.StateMachine { return kv.New() },
-			ClientConn: func(qc *quic.Conn) {
-				<-serverReady
-				n.server.ServeClientConn(qc)
-			},
-		}
-		if c.edit != nil {
-			c.edit(&cfg)
-		}
-		var err error
-		n.host, err = flotilla.Open(c.t.Context(), cfg)
-		orFatal(c.t, err)
-		n.server = New(n.host, Config{clientSocket: c.clientSocket})
-		close(serverReady)
-		n.kill = sync.OnceFunc(func() {
-			orFatal(c.t, errors.Join(n.host.Kill(), n.server.Close(context.Background())))
-			_ = n.socket.Close()
-		})
-		c.t.Cleanup(n.kill)
-		c.nodes[id] = n
+func (c *pathCluster) startNode(id wire.NodeID) (*realNode, error) {
+	cfg := c.Config(id, flotilla.Config{
+		Groups:     1,
+		Logger:     slog.New(slog.DiscardHandler),
+		NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return kv.New() },
+	})
+	if c.edit != nil {
+		c.edit(&cfg)
 	}
+	n := new(realNode)
+	return n, n.open(c.t.Context(), cfg, Config{clientSocket: c.clientSocket})
 }
 
 func (c *pathCluster) startAll() {
-	c.start(1, 2, 3)
+	c.Start(1, 2, 3)
 	time.Sleep(5 * time.Second)
 	c.wantCauses(1)
 }
@@ -114,7 +77,7 @@ func (c *pathCluster) startAll() {
 // wantCauses checks the codes of the causes that a node gives, and returns the causes.
 func (c *pathCluster) wantCauses(at wire.NodeID, want ...string) []causes.Cause {
 	c.t.Helper()
-	found := causes.Of(c.nodes[at].server.survey()).Causes
+	found := causes.Of(c.Nodes[at].server.survey()).Causes
 	var codes []string
 	for _, cause := range found {
 		if cause.Code != "disk_low" { // the test's own disk is real
@@ -146,21 +109,21 @@ func wantNetworkBlamed(t *testing.T, found []causes.Cause, words string) {
 func TestStatusNamesAPathInOneDirection(t *testing.T) {
 	onSimulatedPaths(t, func(t *testing.T, c *pathCluster) {
 		c.startAll()
-		c.sim.CutOneWay(c.peers[3], c.peers[1])
+		c.Net.CutOneWay(c.Addrs[3], c.Addrs[1])
 		time.Sleep(20 * time.Second)
 		for _, at := range []wire.NodeID{2, 3} {
 			wantNetworkBlamed(t, c.wantCauses(at, "path_one_way"), "from node 3 do not reach node 1")
 		}
 
-		c.sim.CutOneWay(c.peers[3], c.peers[2])
+		c.Net.CutOneWay(c.Addrs[3], c.Addrs[2])
 		time.Sleep(20 * time.Second)
 		wantNetworkBlamed(t, c.wantCauses(3, "path_one_way"), "no writes")
-		if c.nodes[3].server.checkWhole(false) == nil {
+		if c.Nodes[3].server.checkWhole(false) == nil {
 			t.Error("the cluster counts as whole")
 		}
 		c.wantCauses(1, "node_down") // it hears nothing of node 3
 
-		c.sim.Heal()
+		c.Net.Heal()
 		time.Sleep(5 * time.Second)
 		c.wantCauses(3)
 	})
@@ -168,28 +131,28 @@ func TestStatusNamesAPathInOneDirection(t *testing.T) {
 
 func TestStatusNamesADetour(t *testing.T) {
 	onSimulatedPaths(t, func(t *testing.T, c *pathCluster) {
-		c.sim.AllowDetours()
+		c.Net.AllowDetours()
 		c.startAll()
-		c.sim.Cut(c.peers[1], c.peers[2])
+		c.Cut(1, 2)
 		time.Sleep(5 * time.Second)
-		for id, n := range c.nodes {
+		for id, n := range c.Nodes {
 			wantNetworkBlamed(t, c.wantCauses(id, "path_detour"), "node 3 carries their traffic")
 			if n.server.checkWhole(true) == nil {
 				t.Errorf("at node %d, the cluster counts as whole", id)
 			}
 		}
-		if c.nodes[1].server.checkCarriesNoDetour(3) == nil || c.nodes[1].server.checkCarriesNoDetour(2) != nil {
+		if c.Nodes[1].server.checkCarriesNoDetour(3) == nil || c.Nodes[1].server.checkCarriesNoDetour(2) != nil {
 			t.Error("the third node may be removed, or an end may not")
 		}
 
-		orFatal(t, c.nodes[1].host.Admin().Set(t.Context(), "detours", "off"))
+		orFatal(t, c.Nodes[1].host.Admin().Set(t.Context(), "detours", "off"))
 		time.Sleep(5 * time.Second)
 		c.wantCauses(3, "link_down")
-		orFatal(t, c.nodes[3].host.Admin().Set(t.Context(), "detours", "on"))
+		orFatal(t, c.Nodes[3].host.Admin().Set(t.Context(), "detours", "on"))
 		time.Sleep(20 * time.Second)
 		c.wantCauses(3, "path_detour")
 
-		c.sim.Heal()
+		c.Net.Heal()
 		time.Sleep(7 * time.Second)
 		c.wantCauses(1)
 	})
@@ -201,7 +164,7 @@ func (c *pathCluster) takesWrite(at wire.NodeID) bool {
 	defer cancel()
 	response := httptest.NewRecorder()
 	put := httptest.NewRequestWithContext(ctx, "PUT", kvPrefix+"key", strings.NewReader("value"))
-	c.nodes[at].server.Handler().ServeHTTP(response, put)
+	c.Nodes[at].server.Handler().ServeHTTP(response, put)
 	return response.Code == http.StatusOK
 }
 
@@ -211,25 +174,25 @@ func TestNodeMayLeaveOnceItsDetourHasEnded(t *testing.T) {
 	for name, mendsPath := range map[string]bool{"as advised": true, "control": false} {
 		t.Run(name, func(t *testing.T) {
 			onSimulatedPaths(t, func(t *testing.T, c *pathCluster) {
-				c.sim.AllowDetours()
+				c.Net.AllowDetours()
 				c.startAll()
-				c.sim.Cut(c.peers[1], c.peers[2])
+				c.Cut(1, 2)
 				time.Sleep(5 * time.Second) // until the detour stands
 				wantNetworkBlamed(t, c.wantCauses(3, "path_detour"), "node 3 carries their traffic")
 				if !c.takesWrite(1) || !c.takesWrite(2) {
 					t.Fatal("a write has failed beside the detour")
 				}
 				if mendsPath {
-					c.sim.Heal()
+					c.Net.Heal()
 					time.Sleep(7 * time.Second) // until the detour has ended
 					c.wantCauses(3)
 				}
 
-				orFatal(t, c.nodes[3].host.Admin().RemoveNode(t.Context(), 3, flotilla.Gently))
+				orFatal(t, c.Nodes[3].host.Admin().RemoveNode(t.Context(), 3, flotilla.Gently))
 				time.Sleep(10 * time.Second) // until the node has left
 				// Without the detour, one of the two ends may not learn of the removal.
 				knowsRemoval := func(at wire.NodeID) bool {
-					n, _ := c.nodes[at].host.View().Topology.Find(3)
+					n, _ := c.Nodes[at].host.View().Topology.Find(3)
 					return n.State == catalog.NodeRemoved
 				}
 				if !knowsRemoval(1) && !knowsRemoval(2) {
@@ -248,15 +211,15 @@ func TestNodeMayLeaveOnceItsDetourHasEnded(t *testing.T) {
 func TestStatusNamesAPathThatIsTooNarrow(t *testing.T) {
 	onSimulatedPaths(t, func(t *testing.T, c *pathCluster) {
 		c.startAll()
-		c.sim.DropAbove(1100)
+		c.Net.DropAbove(1100)
 		// A connection that has only small packets to carry would go on.
-		c.sim.Lose(1, 1)
+		c.Net.Lose(1, 1)
 		time.Sleep(2 * time.Second)
-		c.sim.Heal()
+		c.Net.Heal()
 		time.Sleep(20 * time.Second)
 		wantNetworkBlamed(t, c.wantCauses(1, "path_too_narrow"), "1,228 bytes for IPv4, or 1,248")
 
-		c.sim.DropAbove(0)
+		c.Net.DropAbove(0)
 		time.Sleep(5 * time.Second)
 		c.wantCauses(1)
 	})
@@ -264,8 +227,8 @@ func TestStatusNamesAPathThatIsTooNarrow(t *testing.T) {
 
 func TestFirstStartOverANarrowPathBlamesIt(t *testing.T) {
 	onSimulatedPaths(t, func(t *testing.T, c *pathCluster) {
-		c.sim.DropAbove(1100)
-		c.start(1, 2, 3)
+		c.Net.DropAbove(1100)
+		c.Start(1, 2, 3)
 		time.Sleep(20 * time.Second)
 		wantNetworkBlamed(t, c.wantCauses(1, "founders_awaited", "path_too_narrow"), "1,228")
 	})
@@ -274,9 +237,9 @@ func TestFirstStartOverANarrowPathBlamesIt(t *testing.T) {
 func TestStatusNamesHeavyLoss(t *testing.T) {
 	onSimulatedPaths(t, func(t *testing.T, c *pathCluster) {
 		c.startAll()
-		c.sim.Lose(0.2, 1)
+		c.Net.Lose(0.2, 1)
 		time.Sleep(45 * time.Second)
-		c.sim.Heal() // so that no report is lost
+		c.Net.Heal() // so that no report is lost
 		wantNetworkBlamed(t, c.wantCauses(1, "path_lossy"), "% of the packets from node")
 
 		time.Sleep(time.Minute)
@@ -286,14 +249,14 @@ func TestStatusNamesHeavyLoss(t *testing.T) {
 
 func TestStatusNamesALossyLinkAndNoDetour(t *testing.T) {
 	onSimulatedPaths(t, func(t *testing.T, c *pathCluster) {
-		c.sim.AllowDetours()
+		c.Net.AllowDetours()
 		c.startAll()
 		dice := mathrand.New(mathrand.NewPCG(1, 2))
-		c.sim.Disturb(func(from, to string, _ []byte) bool {
-			return (from == c.peers[1] || to == c.peers[1]) && dice.Float64() < 0.2
+		c.Net.Disturb(func(from, to string, _ []byte) bool {
+			return (from == c.Addrs[1] || to == c.Addrs[1]) && dice.Float64() < 0.2
 		})
 		time.Sleep(45 * time.Second)
-		c.sim.Heal() // so that no report is lost
+		c.Net.Heal() // so that no report is lost
 		c.wantCauses(1, "path_lossy")
 	})
 }
@@ -301,12 +264,12 @@ func TestStatusNamesALossyLinkAndNoDetour(t *testing.T) {
 func TestAnOutageIsNoHeavyLoss(t *testing.T) {
 	cut := func(d time.Duration) func(*pathCluster) {
 		return func(c *pathCluster) {
-			c.sim.Lose(1, 1)
-			time.AfterFunc(d, c.sim.Heal)
+			c.Net.Lose(1, 1)
+			time.AfterFunc(d, c.Net.Heal)
 			// A large call loses enough packets for the transport to call the loss heavy.
 			large := make([]byte, 100<<10)
 			_, _ = rand.Read(large)
-			_, _ = c.nodes[1].host.Call(c.t.Context(), 2, "no such service", large)
+			_, _ = c.Nodes[1].host.Call(c.t.Context(), 2, "no such service", large)
 			time.Sleep(d)
 		}
 	}
@@ -314,8 +277,8 @@ func TestAnOutageIsNoHeavyLoss(t *testing.T) {
 		"that the connections survive": cut(700 * time.Millisecond),
 		"that ends them":               cut(5 * time.Second),
 		"of a node": func(c *pathCluster) {
-			c.nodes[3].kill()
-			c.start(3)
+			c.Kill(3)
+			c.Start(3)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -324,7 +287,7 @@ func TestAnOutageIsNoHeavyLoss(t *testing.T) {
 				outage(c)
 				for range 40 {
 					time.Sleep(time.Second)
-					for id, n := range c.nodes {
+					for id, n := range c.Nodes {
 						isOfPath := func(f protocol.Finding) bool { return strings.HasPrefix(f.Code, "path_") }
 						if found := n.server.report().Findings; slices.ContainsFunc(found, isOfPath) {
 							t.Fatalf("node %d finds %+v", id, found)
@@ -339,18 +302,18 @@ func TestAnOutageIsNoHeavyLoss(t *testing.T) {
 func TestNodeThatCannotBeDialledReports(t *testing.T) {
 	onSimulatedPaths(t, func(t *testing.T, c *pathCluster) {
 		c.startAll()
-		c.firewalled.Store(3)
+		c.firewalled.Store(new(c.Addrs[3]))
 		began := time.Now()
 		c.wantCauses(1)
 		if took := time.Since(began); took > reportTimeout/4 {
 			t.Errorf("the survey took %v", took)
 		}
-		if c.nodes[1].server.survey().Nodes[2].Report == nil {
+		if c.Nodes[1].server.survey().Nodes[2].Report == nil {
 			t.Error("node 3 has not reported")
 		}
 
 		// A node that answers in neither way is still silent.
-		c.nodes[3].host.Handle("flotilla.report", func(ctx context.Context, _ wire.NodeID, _ []byte) ([]byte, error) {
+		c.Nodes[3].host.Handle("flotilla.report", func(ctx context.Context, _ wire.NodeID, _ []byte) ([]byte, error) {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		})

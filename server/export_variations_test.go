@@ -324,7 +324,7 @@ func TestExportsWaitForTheirQuorumsTogether(t *testing.T) {
 func TestExportMakesNoSnapshotWithoutATurn(t *testing.T) {
 	c := newRealCluster(t, 1)
 	c.start(Config{}, 1)
-	n := c.nodes[1]
+	n := c.Nodes[1]
 	left, leave := context.WithCancel(t.Context())
 	leave()
 	w := &exportWriter{out: &chunkWriter{ctx: left, c: &clientConn{server: n.server}}}

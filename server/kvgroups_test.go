@@ -11,7 +11,6 @@ import (
 	"flotilla"
 	"flotilla/client/protocol"
 	"flotilla/kv"
-	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
 
@@ -29,9 +28,8 @@ func TestForeignMachineGetsNoCommandOfKV(t *testing.T) {
 	const foreign, own = 1, 2
 	f := newRealCluster(t, 1)
 	var commands atomic.Int64
-	host, err := flotilla.Open(t.Context(), flotilla.Config{
-		Dir: t.TempDir(), NodeID: 1, Cluster: "harbour", InitialCluster: f.peers, Groups: 2, Conn: f.nodes[1].socket,
-		TLS: pki.NewSource(f.credentials(1, 90)), Logger: slog.New(slog.DiscardHandler),
+	host, err := flotilla.Open(t.Context(), f.Config(1, flotilla.Config{
+		Groups: 2, Logger: slog.New(slog.DiscardHandler),
 		Heartbeat: 30 * time.Millisecond, ElectionTimeout: 300 * time.Millisecond,
 		NewMachine: func(id flotilla.GroupID) flotilla.StateMachine {
 			if id == foreign {
@@ -39,7 +37,7 @@ func TestForeignMachineGetsNoCommandOfKV(t *testing.T) {
 			}
 			return kv.New()
 		},
-	})
+	}))
 	orFatal(t, err)
 	defer func() { orFatal(t, host.Kill()) }()
 

@@ -41,7 +41,7 @@ func TestPageInBrowser(t *testing.T) {
 
 	time.Sleep(*warmUp)
 
-	b.call("Page.navigate", params{"url": f.nodes[3].web.URL})
+	b.call("Page.navigate", params{"url": f.Nodes[3].web.URL})
 	b.awaitText("counts", "7 / 7")
 	b.await(`parseInt($("writes").querySelector("b").innerText) > 0 && $("latency").querySelector(".main") !== null`)
 	b.await(`$("paths").innerText.match(/s · [\d.]+% lost/g)?.length === 5 * 4`)
@@ -51,7 +51,7 @@ func TestPageInBrowser(t *testing.T) {
 
 	stop()
 	f.degrade()
-	f.nodes[5].kill()
+	f.Kill(5)
 	defer f.write()()
 
 	time.Sleep(*warmUp / 20)
@@ -63,8 +63,8 @@ func TestPageInBrowser(t *testing.T) {
 	b.await(`$("nodes").querySelector("dd.warn:last-child") !== null`)
 	b.checkLayout("degraded", "Degraded")
 
-	f.nodes[3].kill()
-	f.nodes[4].kill()
+	f.Kill(3)
+	f.Kill(4)
 	time.Sleep(*warmUp / 20)
 	f.await(1, protocol.Unavailable, "nodes 3, 4, 5")
 	b.eval("poll()")
@@ -75,12 +75,12 @@ func TestPageInBrowser(t *testing.T) {
 	b.eval(`$("findings").querySelector("button").click()`)
 	b.awaitText("findings", "No contact with nodes 3, 4, 5")
 	b.checkLayout("no-quorum", "Unavailable")
-	f.nodes[1].web.Close()
+	f.Nodes[1].web.Close()
 	b.eval("poll()")
 	b.checkLayout("no-answer", "No answer")
 	b.await(`getComputedStyle($("details")).opacity < 1`)
 
-	b.call("Page.navigate", params{"url": locked.nodes[huge].web.URL})
+	b.call("Page.navigate", params{"url": locked.Nodes[huge].web.URL})
 	b.awaitText("verdict", "Token needed")
 	b.eval(`$("token").value = "secret"; $("ask").requestSubmit()`)
 	b.awaitText("nodes", "Node "+huge.String())
@@ -107,11 +107,12 @@ func TestPageInBrowser(t *testing.T) {
 // write puts keys through node 1 at a slowly changing rate, until stop is called.
 func (f *realCluster) write() (stop func()) {
 	ctx, cancel := context.WithCancel(f.t.Context())
+	handler := f.Nodes[1].server.Handler()
 	var writer sync.WaitGroup
 	writer.Go(func() {
 		for i := 0; ctx.Err() == nil; i++ {
 			put := httptest.NewRequestWithContext(ctx, "PUT", fmt.Sprint(kvPrefix, i), strings.NewReader("value"))
-			f.nodes[1].server.Handler().ServeHTTP(httptest.NewRecorder(), put)
+			handler.ServeHTTP(httptest.NewRecorder(), put)
 			time.Sleep(time.Duration(20+10*math.Sin(float64(i)/200)) * time.Millisecond)
 		}
 	})

@@ -6,9 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"net/http/httptest"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -24,6 +22,8 @@ import (
 	"flotilla"
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/internal/testutil/noderig"
+	"flotilla/internal/testutil/poll"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/kv"
 	"flotilla/quictransport/pki"
@@ -32,19 +32,41 @@ import (
 
 // realCluster is a cluster of real nodes in this process, each with a Server.
 type realCluster struct {
-	t     *testing.T
-	ca    *pki.Authority
-	peers map[wire.NodeID]string
-	nodes map[wire.NodeID]*realNode
+	*noderig.Cluster[*realNode]
+	t *testing.T
+	// serverConfig is for the nodes that start next.
+	serverConfig Config
 }
 
 type realNode struct {
-	socket net.PacketConn
 	host   *flotilla.Host
 	server *Server
-	web    *httptest.Server
-	kill   func()
-	broken atomic.Bool // makes its machines fail
+	web    *httptest.Server // nil on a simulated network
+	broken atomic.Bool      // makes its machines fail
+}
+
+// open starts the node's host and its server.
+func (n *realNode) open(ctx context.Context, hostConfig flotilla.Config, serverConfig Config) (err error) {
+	serverReady := make(chan struct{})
+	hostConfig.ClientConn = func(qc *quic.Conn) {
+		<-serverReady
+		n.server.ServeClientConn(qc)
+	}
+	n.host, err = flotilla.Open(ctx, hostConfig)
+	if err != nil {
+		return err
+	}
+	n.server = New(n.host, serverConfig)
+	close(serverReady)
+	return nil
+}
+
+func (n *realNode) kill() error {
+	err := errors.Join(n.host.Kill(), n.server.Close(context.Background()))
+	if n.web != nil {
+		n.web.Close()
+	}
+	return err
 }
 
 type breakableMachine struct {
@@ -64,26 +86,23 @@ func orFatal(t *testing.T, err error) {
 	check(t, err)
 }
 
-// newRealCluster lists the initial nodes and starts none.
-func newRealCluster(t *testing.T, ids ...wire.NodeID) *realCluster {
-	ca, err := pki.CreateCA("harbour")
-	orFatal(t, err)
-	f := &realCluster{t, ca, map[wire.NodeID]string{}, map[wire.NodeID]*realNode{}}
-	for _, id := range ids {
-		socket, err := net.ListenPacket("udp", "127.0.0.1:0")
-		orFatal(t, err)
-		t.Cleanup(func() { _ = socket.Close() })
-		f.peers[id], f.nodes[id] = socket.LocalAddr().String(), &realNode{socket: socket}
+const day = 24 * time.Hour
+
+// realOptions describes a cluster whose nodes start makes.
+func realOptions(nodes int, start func(wire.NodeID) (*realNode, error)) noderig.Options[*realNode] {
+	return noderig.Options[*realNode]{
+		Nodes: nodes, Start: start, Kill: (*realNode).kill, Name: "harbour", Validity: 90 * day,
 	}
-	return f
 }
 
-func (f *realCluster) credentials(id wire.NodeID, days time.Duration) *pki.Credentials {
-	bundle, err := f.ca.IssueNode("harbour", id, nil, days*24*time.Hour)
-	orFatal(f.t, err)
-	c, err := bundle.Credentials()
-	orFatal(f.t, err)
-	return c
+// newRealCluster lists the initial nodes on loopback, and starts none.
+func newRealCluster(t *testing.T, ids ...wire.NodeID) *realCluster {
+	f := &realCluster{t: t}
+	f.Cluster = noderig.New(noderig.Loopback(t), realOptions(0, f.startNode))
+	for _, id := range ids {
+		f.Add(id)
+	}
+	return f
 }
 
 // overdueCredentials returns credentials that were issued years ago, and end in 12 days.
@@ -93,7 +112,7 @@ func (f *realCluster) overdueCredentials(id wire.NodeID) *pki.Credentials {
 	// The clock of a bubble begins in the year 2000.
 	synctest.Test(f.t, func(t *testing.T) {
 		var err error
-		bundle, err = f.ca.IssueNode("harbour", id, nil, time.Until(ends))
+		bundle, err = f.CA.IssueNode("harbour", id, nil, time.Until(ends))
 		orFatal(t, err)
 	})
 	c, err := bundle.Credentials()
@@ -102,68 +121,52 @@ func (f *realCluster) overdueCredentials(id wire.NodeID) *pki.Credentials {
 }
 
 func (f *realCluster) start(cfg Config, ids ...wire.NodeID) {
-	cfg.Version.Version = "devel"
+	f.serverConfig = cfg
+	f.serverConfig.Version.Version = "devel"
+	f.Start(ids...)
+}
+
+func (f *realCluster) startNode(id wire.NodeID) (*realNode, error) {
 	election := 300 * time.Millisecond
 	// a handshake must fit into this time, also with the detector on a busy machine
 	if testenv.Race() {
 		election = time.Second
 	}
 
-	for _, id := range ids {
-		n, serverReady := f.nodes[id], make(chan struct{})
-		n.web = httptest.NewUnstartedServer(nil)
-		dir, err := os.MkdirTemp(testenv.FastDir(), "flotilla-fleet-")
-		orFatal(f.t, err)
-		f.t.Cleanup(func() { orFatal(f.t, os.RemoveAll(dir)) })
-		n.host, err = flotilla.Open(f.t.Context(), flotilla.Config{
-			Dir:             dir,
-			NodeID:          id,
-			Cluster:         "harbour",
-			InitialCluster:  f.peers,
-			Groups:          6,
-			Conn:            n.socket,
-			Version:         cfg.Version.Version,
-			TLS:             pki.NewSource(f.credentials(id, 90)),
-			HTTPAddr:        n.web.Listener.Addr().String(),
-			Logger:          slog.New(slog.DiscardHandler),
-			Heartbeat:       election / 10,
-			ElectionTimeout: election,
-			NewMachine: func(flotilla.GroupID) flotilla.StateMachine {
-				return breakableMachine{kv.New(), &n.broken}
-			},
-			ClientConn: func(qc *quic.Conn) {
-				<-serverReady
-				n.server.ServeClientConn(qc)
-			},
-		})
-		orFatal(f.t, err)
-		n.server = New(n.host, cfg)
-		close(serverReady)
-		n.web.Config.Handler = n.server.Handler()
-		n.web.Start()
-		n.kill = sync.OnceFunc(func() {
-			orFatal(f.t, errors.Join(n.host.Kill(), n.server.Close(context.Background())))
-			n.web.Close()
-		})
-		f.t.Cleanup(n.kill)
+	n := &realNode{web: httptest.NewUnstartedServer(nil)}
+	cfg := f.Config(id, flotilla.Config{
+		Groups:          6,
+		Version:         f.serverConfig.Version.Version,
+		HTTPAddr:        n.web.Listener.Addr().String(),
+		Logger:          slog.New(slog.DiscardHandler),
+		Heartbeat:       election / 10,
+		ElectionTimeout: election,
+		NewMachine: func(flotilla.GroupID) flotilla.StateMachine {
+			return breakableMachine{kv.New(), &n.broken}
+		},
+	})
+	if err := n.open(f.t.Context(), cfg, f.serverConfig); err != nil {
+		return nil, err
 	}
+	n.web.Config.Handler = n.server.Handler()
+	n.web.Start()
+	return n, nil
 }
 
 // until polls missing until it returns "".
 func until(t *testing.T, missing func() string) {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) {
-		if why := missing(); why == "" {
-			return
-		} else if time.Now().After(deadline) {
-			t.Fatal(why)
+	poll.Every(100*time.Millisecond).For(time.Minute).Must(t, func() error {
+		if why := missing(); why != "" {
+			return errors.New(why)
 		}
-	}
+		return nil
+	})
 }
 
 func (f *realCluster) status(id wire.NodeID, query string) (st protocol.Status) {
 	w := httptest.NewRecorder()
-	f.nodes[id].server.Handler().ServeHTTP(w, httptest.NewRequest("GET", "/v1/status"+query, nil))
+	f.Nodes[id].server.Handler().ServeHTTP(w, httptest.NewRequest("GET", "/v1/status"+query, nil))
 	orFatal(f.t, json.Unmarshal(w.Body.Bytes(), &st))
 	return st
 }
@@ -185,7 +188,7 @@ func (f *realCluster) await(id wire.NodeID, verdict string, texts ...string) {
 // degrade gives node 2 a certificate that expires soon, and breaks its replica of a group that does
 // not need node 5.
 func (f *realCluster) degrade() {
-	n := f.nodes[2]
+	n := f.Nodes[2]
 	orFatal(f.t, n.host.TLS().Swap(f.overdueCredentials(2)))
 	n.broken.Store(true)
 	defer n.broken.Store(false)
@@ -209,11 +212,11 @@ func (f *realCluster) degrade() {
 // native client.
 func (f *realCluster) awaitSameStatus() {
 	f.t.Helper()
-	cfg := client.Config{Endpoints: []string{f.peers[1]}, TLS: f.nodes[1].host.TLS().DialNode(protocol.ALPN, 1)}
+	cfg := client.Config{Endpoints: []string{f.Addrs[1]}, TLS: f.Nodes[1].host.TLS().DialNode(protocol.ALPN, 1)}
 	until(f.t, func() (diff string) {
 		want, err := client.StatusOf(f.t.Context(), cfg)
 		orFatal(f.t, err)
-		for id := range f.nodes {
+		for id := range f.Nodes {
 			diff += cmp.Diff(want, f.status(id, ""), cmpopts.IgnoreFields(want, "Node"),
 				cmpopts.IgnoreFields(protocol.Path{}, "RoundTripUS", "LossPPM"),
 				cmpopts.IgnoreFields(protocol.NodeReport{}, "DiskFreeBytes", "DiskUsedBytes"))

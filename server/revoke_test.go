@@ -28,17 +28,17 @@ type certClient struct {
 }
 
 func (f *realCluster) certClient(id wire.NodeID, validity time.Duration) certClient {
-	return f.clientWith(id, must[*pki.Bundle](f.t)(f.ca.IssueClient("harbour", validity)))
+	return f.clientWith(id, must[*pki.Bundle](f.t)(f.CA.IssueClient("harbour", validity)))
 }
 
 func (f *realCluster) clientWith(id wire.NodeID, b *pki.Bundle) certClient {
 	source := pki.NewSource(must[*pki.Credentials](f.t)(b.Credentials()))
 	c := must[*client.Client](f.t)(client.Dial(f.t.Context(), client.Config{
-		Endpoints: []string{f.peers[id]},
+		Endpoints: []string{f.Addrs[id]},
 		TLS:       source.DialNode(protocol.ALPN, wire.NoNode),
 	}))
 	f.t.Cleanup(func() { _ = c.Close() })
-	return certClient{c, b.Certificate, f.nodes[id].server}
+	return certClient{c, b.Certificate, f.Nodes[id].server}
 }
 
 // connected is for until. It returns "" once the node has no connection with h's certificate.
@@ -78,23 +78,23 @@ func TestAccessEndsAtTheNativePortAndAtHTTP(t *testing.T) {
 	}
 
 	wantText(t, admin.RevokeCertificate(ctx, admin.cert), "that you are using")
-	wantText(t, admin.RevokeCertificate(ctx, f.credentials(2, 1).Certificate.Leaf), "member remove 2")
+	wantText(t, admin.RevokeCertificate(ctx, f.Credentials(2, day).Certificate.Leaf), "member remove 2")
 	peer := catalog.Revocation{
 		Kind: catalog.RevokedSerial,
-		Name: f.nodes[2].host.TLS().Current().Certificate.Leaf.SerialNumber.Text(16),
+		Name: f.Nodes[2].host.TLS().Current().Certificate.Leaf.SerialNumber.Text(16),
 	}
-	wantText(t, inside.Admin(f.nodes[1].host).Revoke(ctx, peer), "member remove 2")
+	wantText(t, inside.Admin(f.Nodes[1].host).Revoke(ctx, peer), "member remove 2")
 	list, err := admin.Revocations(ctx)
 	if len(list) != 1 || list[0].Name != leaked.cert.SerialNumber.Text(16) {
 		t.Errorf("revoked are %v, %v", list, err)
 	}
 
 	wantText(t, admin.get("/v1/kv/k?consistency=stale"), "no such key")
-	f.nodes[1].kill()
+	f.Kill(1)
 	until(t, brief.connected)
 	wantText(t, brief.get("/version"), "expired")
 	f.await(2, protocol.Unavailable, "node_cut_off")
-	admin.node = f.nodes[2].server
+	admin.node = f.Nodes[2].server
 	wantText(t, admin.get("/v1/kv/k?consistency=stale"), "no contact")
 }
 
@@ -105,7 +105,7 @@ func TestARemovedNodeIsRefusedAtTheNativePortAndAtHTTP(t *testing.T) {
 	f.await(1, protocol.Healthy)
 	admin := f.certClient(1, time.Hour)
 	orFatal(t, admin.AddNode(ctx, 2, "127.0.0.1:1"))
-	former := f.clientWith(1, must[*pki.Bundle](t)(f.ca.IssueNode("harbour", 2, nil, time.Hour)))
+	former := f.clientWith(1, must[*pki.Bundle](t)(f.CA.IssueNode("harbour", 2, nil, time.Hour)))
 	wantText(t, former.connected()+former.get("/version"), "connected200")
 
 	orFatal(t, admin.RemoveNode(ctx, 2))

@@ -89,7 +89,7 @@ func TestUnlistedKindsAreForbidden(t *testing.T) {
 func TestClientConnGetsNoRestrictedClientUnasked(t *testing.T) {
 	f := newRealCluster(t, 1)
 	f.start(Config{}, 1)
-	_, err := client.StatusOf(t.Context(), restrictedClient(t, f.ca, readOnly, f.peers[1]))
+	_, err := client.StatusOf(t.Context(), restrictedClient(t, f.CA, readOnly, f.Addrs[1]))
 	if e, ok := errors.AsType[*client.Error](err); !ok || e.Code != "tls" {
 		t.Errorf("got %v, want a failed handshake", err)
 	}

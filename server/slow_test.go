@@ -37,7 +37,7 @@ func TestOneViewFromAnyNode(t *testing.T) {
 	f.await(1, protocol.Healthy)
 	// a starved machine may wake a group by itself, so one quiet round is enough
 	until(t, func() string {
-		host := f.nodes[1].host
+		host := f.Nodes[1].host
 		before, awake := host.Stats().Engine.Wakes, len(host.AwakeReplicas())
 		if awake > 1 {
 			return "data groups are awake"
@@ -53,11 +53,11 @@ func TestOneViewFromAnyNode(t *testing.T) {
 		t.Errorf("the worst of %d groups: %+v", st.Summary.Groups, st.Groups)
 	}
 
-	outsider := newRealCluster(t).credentials(5, 90)
-	orFatal(t, f.nodes[5].host.TLS().Swap(outsider))
+	outsider := newRealCluster(t).Credentials(5, 90*day)
+	orFatal(t, f.Nodes[5].host.TLS().Swap(outsider))
 	f.await(1, protocol.Degraded, "new connections to node 5 fail")
 	for id := range wire.NodeID(3) {
-		f.nodes[3+id].kill()
+		f.Kill(3 + id)
 	}
 	f.await(1, protocol.Unavailable, "no contact with nodes 3, 4, 5",
 		"no leader in groups 0,", "node 2 is out of service")
@@ -133,7 +133,7 @@ func TestAMissingNodeIsNamedAndTakesNoTraffic(t *testing.T) {
 	}
 	eventuallyEquals("/readyz?whole", "200 ok")
 	eventuallyEquals("/readyz?whole=others", "200 ok")
-	f.nodes[3].kill()
+	f.Kill(3)
 	eventuallyEquals("/readyz?whole&verbose", "[-] whole: no contact with node 3")
 	eventuallyEquals("/readyz?whole=others", "503")
 	eventuallyEquals("/readyz", "200 ok")

@@ -17,9 +17,9 @@ func TestASurveyComesAlsoFromANodeThatIsNoEndpoint(t *testing.T) {
 	f.start(Config{}, 1, 2, 3)
 	f.await(1, protocol.Healthy)
 	clients := map[wire.NodeID]*client.Client{}
-	for id, n := range f.nodes {
+	for id, n := range f.Nodes {
 		c, err := client.Dial(t.Context(), client.Config{
-			Endpoints: []string{f.peers[id]},
+			Endpoints: []string{f.Addrs[id]},
 			TLS:       n.host.TLS().DialNode(protocol.ALPN, wire.NoNode),
 		})
 		orFatal(t, err)

@@ -14,6 +14,7 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/internal/testutil/admintest"
+	"flotilla/internal/testutil/poll"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -36,11 +37,10 @@ func TestThePageAndShowSayThatAKeyspaceIsSuspended(t *testing.T) {
 	}
 	queries := []string{"name=a&keyspaces=1", "keyspace=a"}
 	// for the first election
-	for began := time.Now(); time.Since(began) < time.Minute; time.Sleep(100 * time.Millisecond) {
-		if state := stateFor(queries[0]); state == protocol.GroupOK || state == protocol.GroupSuspended {
-			break
-		}
-	}
+	poll.Every(100*time.Millisecond).For(time.Minute).Wait(ctx, func() bool {
+		state := stateFor(queries[0])
+		return state == protocol.GroupOK || state == protocol.GroupSuspended
+	})
 
 	for _, query := range queries {
 		if state := stateFor(query); state != protocol.GroupSuspended {

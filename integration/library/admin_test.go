@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"testing"
 	"time"
@@ -40,7 +39,7 @@ func withBootstrapNode(t *testing.T, f func(t *testing.T, c *testCluster)) {
 func (c *testCluster) join(ids ...flotilla.NodeID) {
 	c.t.Helper()
 	for _, id := range ids {
-		c.addrs[id] = fmt.Sprintf("127.0.10.%d:7400", id)
+		c.Add(id)
 		c.open(id)
 		c.awaitReady(id)
 	}
@@ -149,7 +148,7 @@ func (c *testCluster) dataGroupsSettled(voters int) bool {
 // wantRejoinRefused checks that a removed node's empty directory does not join under the old id.
 func (c *testCluster) wantRejoinRefused(id flotilla.NodeID) {
 	c.t.Helper()
-	check(c.t, os.RemoveAll(filepath.Join(c.dir, fmt.Sprintf("node-%d", id))))
+	check(c.t, os.RemoveAll(c.DirOf(id)))
 	ctx, cancel := context.WithTimeout(c.t.Context(), 10*time.Second)
 	defer cancel()
 	_, err := flotilla.Open(ctx, c.config(id))

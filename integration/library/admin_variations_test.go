@@ -119,11 +119,11 @@ func TestBehindNodeAdministersNothing(t *testing.T) {
 func TestMemberFromBeforeAJoinCatchesUp(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) {
-			if len(c.addrs) > 3 {
+			if len(c.Addrs) > 3 {
 				cfg.InitialCluster = nil
 			}
 			if cfg.NodeID == 4 {
-				cfg.Join = []string{c.addrs[1]}
+				cfg.Join = []string{c.Addrs[1]}
 			}
 		}
 		c.openAll()

@@ -2,7 +2,6 @@ package library_test
 
 import (
 	"bytes"
-	"fmt"
 	"path/filepath"
 	"testing"
 	"time"
@@ -19,7 +18,7 @@ func withDurableCounters(cfg *flotilla.Config) {
 func (c *testCluster) save() (path string, epoch flotilla.Epoch) {
 	c.t.Helper()
 	st := c.hosts[1].Status()
-	path, epoch = filepath.Join(c.dir, "backup"), st.Epoch
+	path, epoch = filepath.Join(c.Dir, "backup"), st.Epoch
 	f, err := archive.Create(path, archive.Manifest{
 		ClusterID: c.hosts[1].View().Identity.ClusterID,
 		Cluster:   st.Cluster,
@@ -43,7 +42,7 @@ func (c *testCluster) restoredFrom(path string, n int) *testCluster {
 	c.t.Helper()
 	b := c.another(n)
 	b.change = withDurableCounters
-	b.ca = c.ca
+	b.CA = c.CA
 	b.restore(path)
 	return b
 }
@@ -51,13 +50,13 @@ func (c *testCluster) restoredFrom(path string, n int) *testCluster {
 func (c *testCluster) restore(path string) {
 	c.t.Helper()
 	now := time.Now()
-	for id := range c.addrs {
+	for id := range c.Addrs {
 		_, err := flotilla.Restore(c.t.Context(), flotilla.RestoreConfig{
 			BumpTime: now,
 			Archive:  path,
-			Dir:      filepath.Join(c.dir, fmt.Sprintf("node-%d", id)),
+			Dir:      c.DirOf(id),
 			NodeID:   id,
-			Nodes:    c.addrs,
+			Nodes:    c.Addrs,
 			TLS:      c.source(id),
 		})
 		check(c.t, err)
@@ -116,9 +115,8 @@ func testRestoredCluster(t *testing.T, a *testCluster) {
 			t.Errorf("after a restart: %d", got)
 		}
 
-		for b.hosts[1].Epoch() <= before && t.Context().Err() == nil {
-			backOff(t.Context()) // an election was needed, and its epoch is on its way
-		}
+		// an election was needed, and its epoch is on its way
+		often.Wait(t.Context(), func() bool { return b.hosts[1].Epoch() > before })
 		b.closeAll()
 	}
 }

@@ -35,7 +35,7 @@ func testOldNodeIsRefused(t *testing.T, a *testCluster) {
 	a.closeAll()
 	b := a.another(0)
 	b.change = withDurableCounters
-	b.ca, b.addrs = a.ca, a.addrs
+	b.CA, b.Addrs = a.CA, a.Addrs
 	b.restore(path)
 	for id := flotilla.NodeID(1); id <= 2; id++ {
 		b.open(id)
@@ -120,13 +120,13 @@ func TestSalvagedCluster(t *testing.T) {
 
 		clear(c.hosts)
 		cfg := salvage.Config{
-			Dirs:       []string{filepath.Join(c.dir, "node-2"), filepath.Join(c.dir, "node-3")},
-			Archive:    filepath.Join(c.dir, "rescue"),
+			Dirs:       []string{c.DirOf(2), c.DirOf(3)},
+			Archive:    filepath.Join(c.Dir, "rescue"),
 			NewMachine: func(flotilla.GroupID, string) (flotilla.StateMachine, error) { return &durableCounter{}, nil },
 		}
 		_, err := salvage.Save(t.Context(), cfg)
 		check(t, err)
-		c.dir = t.TempDir()
+		c.Dir = t.TempDir()
 		c.restore(cfg.Archive)
 		c.openAll()
 		if got := sum(t, c.hosts[1], 1); got != want {
@@ -142,13 +142,13 @@ func TestRestoreWithRelativePaths(t *testing.T) {
 		a.openAll()
 		path, _ := a.save()
 		elsewhere := t.TempDir()
-		t.Chdir(a.dir)
+		t.Chdir(a.Dir)
 		_, err := flotilla.Restore(t.Context(), flotilla.RestoreConfig{
-			Archive: filepath.Base(path), Dir: "restored", NodeID: 1, Nodes: a.addrs, TLS: a.source(1),
+			Archive: filepath.Base(path), Dir: "restored", NodeID: 1, Nodes: a.Addrs, TLS: a.source(1),
 			Free: func(string) (int64, error) { return 1 << 40, os.Chdir(elsewhere) },
 		})
 		check(t, err)
-		_, err = os.Stat(filepath.Join(a.dir, "restored", "catalog.db"))
+		_, err = os.Stat(filepath.Join(a.Dir, "restored", "catalog.db"))
 		check(t, err)
 	})
 }

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/internal/testutil/poll"
 )
 
 // The tests in this file are about machines on disk that are slow, outdated or wrongly declared.
@@ -86,16 +87,13 @@ func loseSlowState(c *testCluster, pause func(flotilla.NodeID)) *atomic.Int64 {
 // writeUntilRepaired writes once a second until node 3 has its state, for at most limit.
 func writeUntilRepaired(c *testCluster, limit time.Duration) {
 	c.t.Helper()
-	for began := time.Now(); ; time.Sleep(time.Second) {
+	poll.Every(time.Second).For(limit).Must(c.t, func() error {
 		add(c.t, c.hosts[2], 1, 0)
-		s, _ := c.hosts[3].Replica(1)
-		if s.Err == nil && s.Applied > 40 {
-			return
+		if s, _ := c.hosts[3].Replica(1); s.Err != nil || s.Applied <= 40 {
+			return fmt.Errorf("the replica has applied %d, and says %v", s.Applied, s.Err)
 		}
-		if time.Since(began) > limit {
-			c.t.Fatalf("after %v the replica says %v", limit, s.Err)
-		}
-	}
+		return nil
+	})
 }
 
 // A copy takes 100 election timeouts, and so more than three times the wait without progress.
@@ -173,7 +171,7 @@ func TestRestoreBesideNewerFiles(t *testing.T) {
 				if got := add(t, c.hosts[1], 1, 1); got != 6 {
 					t.Errorf("the sum is %d, want the backup's 5 and 1", got)
 				}
-				copies, _ := filepath.Glob(filepath.Join(c.dirOf(1), "machines", "found-*"))
+				copies, _ := filepath.Glob(filepath.Join(c.DirOf(1), "machines", "found-*"))
 				hasLaterWrites := func(path string) bool {
 					data, err := os.ReadFile(path)
 					var found persistentCounter

@@ -11,7 +11,7 @@ import (
 
 // withCADir has the nodes of c issue their own certificates, and returns the CA's directory.
 func withCADir(c *testCluster) string {
-	dir := filepath.Join(c.dir, "ca")
+	dir := filepath.Join(c.Dir, "ca")
 	c.change = func(cfg *flotilla.Config) { cfg.TLS, cfg.CADir = nil, dir }
 	return dir
 }

@@ -23,7 +23,7 @@ func TestOnlyABootstrapNodeCreatesACA(t *testing.T) {
 		c.close(1)
 		check(t, os.RemoveAll(dir))
 		joiner := c.config(1)
-		joiner.NodeID, joiner.Dir, joiner.InitialCluster, joiner.Join = 2, c.dirOf(2), nil, []string{"127.0.10.2:7400"}
+		joiner.NodeID, joiner.Dir, joiner.InitialCluster, joiner.Join = 2, c.DirOf(2), nil, []string{"127.0.10.2:7400"}
 		_, joinErr := flotilla.Open(t.Context(), joiner)
 		_, restartErr := flotilla.Open(t.Context(), c.config(1))
 		for _, err := range []error{joinErr, restartErr} {

@@ -84,7 +84,7 @@ func TestRandomRestarts(t *testing.T) {
 						if h != nil {
 							addOnce(ctx, h, g, &accounts[g])
 						}
-						backOff(ctx)
+						time.Sleep(5 * time.Millisecond)
 					}
 				})
 			}

@@ -20,7 +20,7 @@ const repairTime = 60 * time.Second
 // logFiles are those of a node, with how many bytes of each are in use.
 func (c *testCluster) logFiles(id flotilla.NodeID) (names []string, used []int) {
 	c.t.Helper()
-	names, err := filepath.Glob(filepath.Join(c.dirOf(id), "log", "g-*.db"))
+	names, err := filepath.Glob(filepath.Join(c.DirOf(id), "log", "g-*.db"))
 	check(c.t, err)
 	for _, name := range names {
 		used = append(used, bytesInUse(c.t, name))
@@ -101,7 +101,7 @@ func (c *testCluster) awaitRepaired(
 ) (took time.Duration, replaced bool) {
 	c.t.Helper()
 	began := time.Now()
-	for {
+	often.For(repairTime).Must(c.t, func() error {
 		h := c.hosts[id]
 		select {
 		case <-h.Failed():
@@ -113,16 +113,12 @@ func (c *testCluster) awaitRepaired(
 			replaced = true
 		default:
 		}
-
-		err := c.unrepaired(id, other, want)
-		if err == nil {
-			return time.Since(began), replaced
+		if err := c.unrepaired(id, other, want); err != nil {
+			return fmt.Errorf("node %d: %w", id, err)
 		}
-		if time.Since(began) > repairTime {
-			c.t.Fatalf("node %d after %v: %v", id, time.Since(began), err)
-		}
-		backOff(c.t.Context())
-	}
+		return nil
+	})
+	return time.Since(began), replaced
 }
 
 // addToEachGroup adds something to each data group at node id.

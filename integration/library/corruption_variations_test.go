@@ -119,7 +119,7 @@ func TestDamagedMetadataKeepsData(t *testing.T) {
 	c.closeAll()
 
 	// Only its snapshots are damaged, and the catalog has the whole state.
-	snaps, err := filepath.Glob(filepath.Join(c.dirOf(1), "snap", "0", "*.snap"))
+	snaps, err := filepath.Glob(filepath.Join(c.DirOf(1), "snap", "0", "*.snap"))
 	check(t, err)
 	if len(snaps) == 0 {
 		t.Fatal("no snapshot of group 0")
@@ -142,7 +142,7 @@ func TestDamagedMetadataKeepsData(t *testing.T) {
 		b, err := os.ReadFile(name)
 		check(t, err)
 		for at := 0; ; at++ {
-			next := bytes.Index(b[at:], []byte(c.addrs[2]))
+			next := bytes.Index(b[at:], []byte(c.Addrs[2]))
 			if next < 0 {
 				break
 			}
@@ -173,7 +173,7 @@ func TestDamagedMetadataKeepsData(t *testing.T) {
 	}
 
 	c.close(1)
-	check(t, logstore.Verify(filepath.Join(c.dirOf(1), "log"), func(f logstore.Finding) {
+	check(t, logstore.Verify(filepath.Join(c.DirOf(1), "log"), func(f logstore.Finding) {
 		if f.Group != logstore.NoGroup && f.Group != wire.MetadataGroup {
 			t.Errorf("the data is damaged: %v", f)
 		}
@@ -288,7 +288,7 @@ func testCorruptSnapshots(t *testing.T, c *testCluster) {
 	snapshots := func() []string {
 		_, err := c.probes[1].MakeSnapshot(t.Context(), 1)
 		check(t, err)
-		names, err := filepath.Glob(filepath.Join(c.dir, "node-1", "snap", "1", "*.snap"))
+		names, err := filepath.Glob(filepath.Join(c.Dir, "node-1", "snap", "1", "*.snap"))
 		check(t, err)
 		if len(names) == 0 {
 			t.Fatal("no snapshot of group 1")

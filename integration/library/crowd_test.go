@@ -127,10 +127,9 @@ func testCrowd(t *testing.T, role string, e entrance) {
 // awaitRoles returns a node for each role, once the cluster has the top upgrade level and
 // crowdGroup has the leader that it will keep.
 func (c *testCluster) awaitRoles() map[string]*flotilla.Host {
-	ctx, cancel := context.WithTimeout(c.t.Context(), time.Minute)
-	defer cancel()
-	for ; ctx.Err() == nil; backOff(ctx) {
-		roles := map[string]*flotilla.Host{}
+	roles := map[string]*flotilla.Host{}
+	often.For(time.Minute).Until(c.t, "the group has settled", func() bool {
+		clear(roles)
 		for id, h := range c.hosts {
 			planned, _ := h.View().FindGroup(crowdGroup)
 			leads := func(g flotilla.GroupStatus) bool { return g.ID == crowdGroup && g.Leader == id }
@@ -144,12 +143,9 @@ func (c *testCluster) awaitRoles() map[string]*flotilla.Host {
 				roles["leader"] = h
 			}
 		}
-		if len(roles) == 3 {
-			return roles
-		}
-	}
-	c.t.Fatal("the group has not settled")
-	return nil
+		return len(roles) == 3
+	})
+	return roles
 }
 
 // allocatedPerCommand has some goroutines propose large commands, beside small ones. It returns

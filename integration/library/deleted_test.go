@@ -82,9 +82,9 @@ func TestDeletionIsFinishedAfterAKill(t *testing.T) {
 				<-calls
 				check(t, admin.DeleteGroup(ctx, group))
 				<-calls
-				c.kill(1)
+				c.Kill(1)
 
-				records := filepath.Join(c.dirOf(1), "machines")
+				records := filepath.Join(c.DirOf(1), "machines")
 				if test.lost != "" {
 					check(t, os.Remove(filepath.Join(records, test.lost)))
 				}

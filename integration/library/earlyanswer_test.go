@@ -9,7 +9,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/format/level"
-	"flotilla/quictransport/quictest"
+	"flotilla/internal/testutil/noderig"
 )
 
 const (
@@ -25,8 +25,7 @@ func farApart(
 	prepare ...func(*testCluster),
 ) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
-		c.sim = quictest.NewNetwork(longRoundTrip / 2)
-		t.Cleanup(c.sim.Close)
+		c.Net = noderig.Simulate(t, longRoundTrip/2)
 		c.change = func(cfg *flotilla.Config) {
 			cfg.ElectionTimeout = time.Second
 			cfg.Groups = farGroups
@@ -75,7 +74,7 @@ func TestReadsSeeAWriteThatOnlyAFollowerHasCommitted(t *testing.T) {
 				// Heartbeats are small, so the other follower can still confirm reads.
 				const smallDatagram = 500
 				sentBy := time.Now().Add(longRoundTrip / 4)
-				c.sim.Disturb(func(from, to string, datagram []byte) bool {
+				c.Net.Disturb(func(from, to string, datagram []byte) bool {
 					isAcknowledgement := from == follower.Addr() && time.Now().After(sentBy)
 					return isAcknowledgement || (to == other.Addr() && len(datagram) > smallDatagram)
 				})
@@ -86,12 +85,12 @@ func TestReadsSeeAWriteThatOnlyAFollowerHasCommitted(t *testing.T) {
 					t.Fatalf("the leader has committed %d, and the write is at %d", commit, result.Index)
 				}
 
-				heal := time.AfterFunc(3*longRoundTrip, c.sim.Heal)
+				heal := time.AfterFunc(3*longRoundTrip, c.Net.Heal)
 				defer heal.Stop()
 				if got := sum(t, reader, 1); got != 3 {
 					t.Errorf("the read gives %d after the sum 3 was acknowledged", got)
 				}
-				c.sim.Heal()
+				c.Net.Heal()
 			})
 		})
 	}

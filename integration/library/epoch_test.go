@@ -12,19 +12,6 @@ import (
 	"flotilla/epoch"
 )
 
-// eventually waits until ok holds, for a time that no healthy cluster needs.
-func eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
-	defer cancel()
-	for !ok() {
-		if ctx.Err() != nil {
-			t.Fatalf("still not: %s", what)
-		}
-		backOff(ctx)
-	}
-}
-
 // metaGroup is group 0 as node id sees it.
 func (c *testCluster) metaGroup(id flotilla.NodeID) (leader flotilla.NodeID, term flotilla.Term) {
 	g := c.hosts[id].Status().Groups[0]
@@ -120,7 +107,7 @@ func TestFenceAroundPartition(t *testing.T) {
 		transferTo(t, c, 1, 2)
 		transferTo(t, c, 2, 3)
 		before := c.hosts[3].Epoch()
-		c.sim.Cut(c.addrs[1], c.addrs[3]) // the next leader, and the node that misses it
+		c.Cut(1, 3) // the next leader, and the node that misses it
 		c.makeMetaLeader(1, 2)
 		eventually(t, "node 3 has observed the new epoch from node 2", func() bool {
 			return c.hosts[3].Stats().Epoch.Observed > before
@@ -137,7 +124,7 @@ func TestFenceAroundPartition(t *testing.T) {
 		}
 
 		add(t, c.hosts[3], 2, 1) // led here: its term protects it
-		c.sim.Heal()
+		c.Net.Heal()
 		eventually(t, "node 3 has caught up", func() bool {
 			return c.hosts[3].Epoch() == c.hosts[1].Epoch() && c.hosts[3].Administrable() == nil
 		})
@@ -174,8 +161,8 @@ func TestIsolatedNodeIsFenced(t *testing.T) {
 		c.openAll()
 		c.makeMetaLeader(3, 1, 2) // the one that will be isolated leads
 		before := c.hosts[3].Epoch()
-		c.sim.Cut(c.addrs[1], c.addrs[3])
-		c.sim.Cut(c.addrs[2], c.addrs[3])
+		c.Cut(1, 3)
+		c.Cut(2, 3)
 		eventually(t, "the majority has another leader of group 0", func() bool {
 			leader, _ := c.metaGroup(1)
 			return (leader == 1 || leader == 2) && c.hosts[leader].Epoch() == before+1
@@ -190,7 +177,7 @@ func TestIsolatedNodeIsFenced(t *testing.T) {
 			t.Fatal("an isolated node took a write")
 		}
 
-		c.sim.Heal()
+		c.Net.Heal()
 		eventually(t, "the isolated node has caught up", func() bool {
 			leader, _ := c.metaGroup(3)
 			return leader != 0 && c.hosts[3].Epoch() == c.hosts[leader].Epoch() && c.hosts[3].Epoch() > before

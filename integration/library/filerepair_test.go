@@ -21,7 +21,7 @@ import (
 var corruptionRounds = flag.Uint64("corruption-rounds", 2, "seeds of TestKeyspaceOutlivesFlippedBitsInEveryFile")
 
 func (k *largeKeyspace) file(id flotilla.NodeID) string {
-	return filepath.Join(k.dirOf(id), flotilla.KeyspaceDir, k.id.String()+".tree")
+	return filepath.Join(k.DirOf(id), flotilla.KeyspaceDir, k.id.String()+".tree")
 }
 
 // whileStopped stops all nodes, calls change for each, and starts them.

@@ -57,9 +57,7 @@ func TestHandOversFailNoProposal(t *testing.T) {
 			}
 		}
 
-		for balancing.Err() == nil && slices.ContainsFunc(moving, misplaced) {
-			backOff(balancing)
-		}
+		often.Wait(balancing, func() bool { return !slices.ContainsFunc(moving, misplaced) })
 		if balancing.Err() != nil {
 			t.Error("the leaders have not moved back")
 		}

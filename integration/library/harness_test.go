@@ -5,11 +5,8 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"io"
 	"log/slog"
-	"net"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"testing"
@@ -19,9 +16,10 @@ import (
 	"flotilla"
 	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/host/probe"
+	"flotilla/internal/testutil/noderig"
+	"flotilla/internal/testutil/poll"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
-	"flotilla/quictransport/quictest"
 	"flotilla/snapshotstream"
 )
 
@@ -46,42 +44,34 @@ func (c *counter) Query([]byte) ([]byte, error) {
 	return binary.BigEndian.AppendUint64(nil, c.sum), nil
 }
 
-// testCluster is a set of nodes on loopback sockets with data below one directory.
+// testCluster is a cluster whose nodes are bare hosts, with a counter in each group.
 type testCluster struct {
-	t     *testing.T
-	dir   string
-	ca    *pki.Authority
-	addrs map[flotilla.NodeID]string
-	conns map[flotilla.NodeID]net.PacketConn
+	*noderig.Cluster[*flotilla.Host]
+	t *testing.T
+	// hosts is the rig's map of running nodes. A test that opens or ends a node itself updates it.
 	hosts map[flotilla.NodeID]*flotilla.Host
 	// probes reach into the nodes that were opened with the context of probing.
 	probes map[flotilla.NodeID]*probe.Node
-	// sim is nil on real sockets.
-	sim  *quictest.Network
-	logs bool
-	// others counts the clusters that another has made.
-	others int
+	logs   bool
 	// change edits a node's Config before it is opened.
 	change func(*flotilla.Config)
 }
 
+// newCluster returns n nodes on loopback, and opens none.
 func newCluster(t *testing.T, n int) *testCluster {
 	t.Helper()
-	ca, err := pki.CreateCA("test")
-	check(t, err)
-	c := &testCluster{
-		t:      t,
-		dir:    t.TempDir(),
-		ca:     ca,
-		addrs:  map[flotilla.NodeID]string{},
-		conns:  map[flotilla.NodeID]net.PacketConn{},
-		hosts:  map[flotilla.NodeID]*flotilla.Host{},
-		probes: map[flotilla.NodeID]*probe.Node{},
-	}
-	for id := flotilla.NodeID(1); id <= flotilla.NodeID(n); id++ {
-		conn := quictest.Loopback(t)
-		c.conns[id], c.addrs[id] = conn, conn.LocalAddr().String()
-	}
+	return newClusterOn(t, noderig.Loopback(t), n)
+}
+
+func newClusterOn(t *testing.T, network *noderig.Network, n int) *testCluster {
+	t.Helper()
+	c := &testCluster{t: t, probes: map[flotilla.NodeID]*probe.Node{}}
+	c.Cluster = noderig.New(network, noderig.Options[*flotilla.Host]{
+		Nodes: n,
+		Start: func(id flotilla.NodeID) (*flotilla.Host, error) { return flotilla.Open(c.probing(id), c.config(id)) },
+		Kill:  (*flotilla.Host).Kill,
+	})
+	c.hosts = c.Nodes
 	t.Cleanup(c.closeAll)
 	return c
 }
@@ -90,13 +80,8 @@ func newCluster(t *testing.T, n int) *testCluster {
 func simulated(t *testing.T, n int, f func(t *testing.T, c *testCluster)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 0)
-		c.sim = quictest.NewNetwork(time.Millisecond)
-		t.Cleanup(c.sim.Close) // after the clusters that another makes
+		c := newClusterOn(t, noderig.Simulate(t, noderig.PeerDelay), n)
 		defer c.closeAll()
-		for id := flotilla.NodeID(1); id <= flotilla.NodeID(n); id++ {
-			c.addrs[id] = fmt.Sprintf("127.0.10.%d:7400", id)
-		}
 		f(t, c)
 	})
 }
@@ -104,54 +89,34 @@ func simulated(t *testing.T, n int, f func(t *testing.T, c *testCluster)) {
 // another returns a separate cluster of n nodes on the same network.
 func (c *testCluster) another(n int) *testCluster {
 	c.t.Helper()
-	if c.sim == nil {
-		return newCluster(c.t, n)
-	}
-	b := newCluster(c.t, 0)
-	b.sim = c.sim
-	c.others++
-	for id := flotilla.NodeID(1); id <= flotilla.NodeID(n); id++ {
-		b.addrs[id] = fmt.Sprintf("127.%d.10.%d:7400", c.others, id)
-	}
-	return b
+	return newClusterOn(c.t, c.Net, n)
 }
 
 var check = testenv.Must
 
+// often is the schedule of most waits, and patiently gives up after a time that no healthy cluster
+// needs.
+var (
+	often      = poll.Every(5 * time.Millisecond)
+	patiently  = often.For(20 * time.Second)
+	eventually = patiently.Until
+)
+
 func (c *testCluster) source(id flotilla.NodeID) *pki.Source {
 	c.t.Helper()
-	bundle, err := c.ca.IssueNode("test", id, []string{"127.0.0.1"}, time.Hour)
-	check(c.t, err)
-	credentials, err := bundle.Credentials()
-	check(c.t, err)
-	return pki.NewSource(credentials)
-}
-
-func (c *testCluster) dirOf(id flotilla.NodeID) string {
-	return filepath.Join(c.dir, fmt.Sprintf("node-%d", id))
+	return pki.NewSource(c.Credentials(id, time.Hour))
 }
 
 // config is what node id is opened with.
 func (c *testCluster) config(id flotilla.NodeID) flotilla.Config {
 	cfg := flotilla.Config{
-		Dir: c.dirOf(id), NodeID: id, Cluster: "test", Listen: c.addrs[id],
-		InitialCluster: c.addrs, Groups: 2, TLS: c.source(id),
-		Heartbeat: 50 * time.Millisecond, ElectionTimeout: 500 * time.Millisecond,
+		Groups: 2, Heartbeat: 50 * time.Millisecond, ElectionTimeout: 500 * time.Millisecond,
 		NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return &counter{} },
 	}
-	if conn := c.conns[id]; conn != nil { // the first time, the socket that reserved the port
-		cfg.Conn = conn
-		delete(c.conns, id)
-	}
-	if c.sim != nil {
-		cfg.Conn = c.sim.Listen(c.t, c.addrs[id])
-	}
 	if c.logs {
-		cfg.Logger = slog.New(slog.NewTextHandler(c.t.Output(), &slog.HandlerOptions{
-			Level: slog.LevelDebug,
-		})).With("node", id)
+		cfg.Logger = slog.New(slog.NewTextHandler(c.t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug}))
 	}
-
+	cfg = c.Config(id, cfg)
 	if c.change != nil {
 		c.change(&cfg)
 	}
@@ -168,18 +133,16 @@ func (c *testCluster) probing(id flotilla.NodeID) context.Context {
 
 func (c *testCluster) open(id flotilla.NodeID) *flotilla.Host {
 	c.t.Helper()
-	h, err := flotilla.Open(c.probing(id), c.config(id))
-	check(c.t, err)
-	c.hosts[id] = h
-	return h
+	c.Start(id)
+	return c.hosts[id]
 }
 
 func (c *testCluster) openAll() {
 	c.t.Helper()
-	for id := range c.addrs {
+	for id := range c.Addrs {
 		c.open(id)
 	}
-	for id := range c.addrs {
+	for id := range c.Addrs {
 		c.awaitReady(id)
 	}
 	// Ready covers group 0 alone, and a split vote may delay a data group. Some tests break groups
@@ -188,21 +151,14 @@ func (c *testCluster) openAll() {
 	defer cancel()
 	electing := func(g flotilla.GroupStatus) bool { return g.Err == nil && g.Leader == 0 }
 	for _, h := range c.hosts {
-		for ctx.Err() == nil && slices.ContainsFunc(h.Replicas(), electing) {
-			backOff(ctx)
-		}
+		often.Wait(ctx, func() bool { return !slices.ContainsFunc(h.Replicas(), electing) })
 	}
 }
 
 // awaitReady waits until node id is ready.
 func (c *testCluster) awaitReady(id flotilla.NodeID) {
 	c.t.Helper()
-	h := c.hosts[id]
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
-	defer cancel()
-	if err := h.WaitReady(ctx); err != nil {
-		c.t.Fatalf("node %d: %v: %+v", id, err, h.Status())
-	}
+	noderig.AwaitReady(c.t, c.hosts[id], 20*time.Second)
 }
 
 func (c *testCluster) close(id flotilla.NodeID) {
@@ -216,9 +172,6 @@ func (c *testCluster) close(id flotilla.NodeID) {
 func (c *testCluster) closeAll() {
 	for id := range c.hosts {
 		c.close(id)
-	}
-	for _, conn := range c.conns {
-		_ = conn.Close()
 	}
 }
 
@@ -234,43 +187,28 @@ func add(t testing.TB, h *flotilla.Host, group flotilla.GroupID, n uint64) uint6
 
 // propose has a command applied. It retries after each definite refusal, since elections and epoch
 // changes are transient. The error is CodeUnknownOutcome, or the last refusal.
-func propose(h *flotilla.Host, group flotilla.GroupID, command string) (flotilla.Result, error) {
+func propose(h *flotilla.Host, group flotilla.GroupID, command string) (r flotilla.Result, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
-	for {
-		r, err := h.Group(group).Propose(ctx, []byte(command))
-		if err == nil || flotilla.CodeOf(err) == flotilla.CodeUnknownOutcome || ctx.Err() != nil {
-			return r, err
-		}
-		backOff(ctx)
-	}
-}
-
-// backOff sleeps briefly between tries.
-func backOff(ctx context.Context) {
-	timer := time.NewTimer(5 * time.Millisecond)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
-	}
+	often.Wait(ctx, func() bool {
+		r, err = h.Group(group).Propose(ctx, []byte(command))
+		return err == nil || flotilla.CodeOf(err) == flotilla.CodeUnknownOutcome
+	})
+	return r, err
 }
 
 // sum reads a group's counter linearizably.
 func sum(t testing.TB, h *flotilla.Host, group flotilla.GroupID) uint64 {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
-	defer cancel()
-	for {
-		answer, err := h.Group(group).Query(ctx, nil)
-		if err == nil {
-			return binary.BigEndian.Uint64(answer)
-		}
-		if ctx.Err() != nil {
-			t.Fatalf("read group %d: %v", group, err)
-		}
-		backOff(ctx)
+	var answer []byte
+	err := patiently.Retry(context.Background(), func(ctx context.Context) (err error) {
+		answer, err = h.Group(group).Query(ctx, nil)
+		return err
+	})
+	if err != nil {
+		t.Fatalf("read group %d: %v", group, err)
 	}
+	return binary.BigEndian.Uint64(answer)
 }
 
 func TestMain(m *testing.M) {
@@ -307,22 +245,22 @@ func exportAnywhere(
 	w *bytes.Buffer,
 ) (h snapshotstream.Header, refused int) {
 	t.Helper()
-	for deadline := time.Now().Add(20 * time.Second); time.Now().Before(deadline); {
+	eventually(t, "a node exports the group", func() bool {
 		refused = 0
-		for id := range c.hosts {
+		for _, node := range c.hosts {
 			w.Reset()
-			h, err := c.hosts[id].Group(g).Export(t.Context(), w)
+			var err error
+			h, err = node.Group(g).Export(t.Context(), w)
 			if err == nil {
-				return h, refused
+				return true
 			}
 			if code := flotilla.CodeOf(err); code != flotilla.CodeNotLeader && code != flotilla.CodeNoLeader {
 				t.Fatal(err)
 			}
 			refused++
 		}
-		backOff(t.Context())
-	}
-	t.Fatal("no node exports the group")
+		return false
+	})
 	return h, refused
 }
 

@@ -161,7 +161,7 @@ func withChecks(
 				change(cfg)
 			}
 		}
-		for id := range c.addrs {
+		for id := range c.Addrs {
 			c.faults[id] = new(injectedFaults)
 			c.start(id)
 		}
@@ -173,7 +173,7 @@ func withChecks(
 
 		c.makeMetaLeader(1, c.hosts[1].Reached()...)
 		if c.new == nil {
-			for id := range c.addrs {
+			for id := range c.Addrs {
 				c.awaitReady(id)
 			}
 			c.group = createKeyspace(t, c.hosts[1], "a")
@@ -256,7 +256,7 @@ func (c *checkedCluster) leader() flotilla.NodeID {
 }
 
 func (c *checkedCluster) evidence(id flotilla.NodeID, suffix string) string {
-	return filepath.Join(c.dirOf(id), "diverged", fmt.Sprint(c.group, suffix))
+	return filepath.Join(c.DirOf(id), "diverged", fmt.Sprint(c.group, suffix))
 }
 
 // wantFindings fails unless the nodes that report a diverged replica, and a dispute, are

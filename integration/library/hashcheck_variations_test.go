@@ -266,7 +266,7 @@ func TestUnchangedGroupsAreNeitherWokenNorRead(t *testing.T) {
 						t.Fatalf("%d states were read", freezes)
 					}
 
-					for id := range c.addrs {
+					for id := range c.Addrs {
 						c.stop(id)
 						c.start(id)
 						c.awaitReady(id)

@@ -73,8 +73,7 @@ func TestReopen(t *testing.T) {
 			c.close(1)
 			continue
 		}
-		check(t, c.hosts[1].Kill())
-		delete(c.hosts, 1)
+		c.Kill(1)
 	}
 
 	goroutines.Check(t, 20*time.Second) // QUIC's own goroutines end a moment after its Close
@@ -124,7 +123,7 @@ func TestReadyMeansApplied(t *testing.T) { simulated(t, 3, testReadyMeansApplied
 func testReadyMeansApplied(t *testing.T, c *testCluster) {
 	c.openAll()
 	want := add(t, c.hosts[1], 1, 7)
-	for id := range c.addrs {
+	for id := range c.Addrs {
 		c.close(id)
 	}
 
@@ -178,7 +177,7 @@ func TestSwappedAddresses(t *testing.T) { simulated(t, 3, testSwappedAddresses) 
 func testSwappedAddresses(t *testing.T, a *testCluster) {
 	b := a.another(3)
 	a.openAll()
-	b.addrs = map[flotilla.NodeID]string{1: a.addrs[1], 2: a.addrs[2], 3: b.addrs[3]}
+	b.Addrs = map[flotilla.NodeID]string{1: a.Addrs[1], 2: a.Addrs[2], 3: b.Addrs[3]}
 	foreign := b.open(3)
 	select {
 	case <-foreign.Ready():

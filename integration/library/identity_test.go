@@ -2,7 +2,6 @@ package library_test
 
 import (
 	"os"
-	"path/filepath"
 	"testing"
 
 	"flotilla"
@@ -19,7 +18,7 @@ func TestWipedNodeComesBack(t *testing.T) {
 		add(t, c.hosts[1], 2, 2)
 		old := c.registered(3)
 		c.close(3)
-		check(t, os.RemoveAll(filepath.Join(c.dir, "node-3")))
+		check(t, os.RemoveAll(c.DirOf(3)))
 		c.reopenWiped(3)
 		eventually(t, "node 3 votes in all groups again", func() bool {
 			for _, g := range c.hosts[1].Status().Groups {

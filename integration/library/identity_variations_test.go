@@ -41,8 +41,8 @@ func TestRestartContradictions(t *testing.T) {
 		"replication":        {func(cfg *flotilla.Config) { cfg.Replication = 1 }, "replication"},
 		"advertise":          {func(cfg *flotilla.Config) { cfg.Advertise = "127.0.0.1:1" }, "advertise"},
 		"bootstrap":          {func(cfg *flotilla.Config) { cfg.InitialCluster, cfg.Bootstrap = nil, true }, "bootstrap"},
-		"initial-cluster":    {func(cfg *flotilla.Config) { cfg.InitialCluster = without(c.addrs, 3) }, "initial-cluster"},
-		"address in cluster": {func(cfg *flotilla.Config) { cfg.InitialCluster = moved(c.addrs) }, "initial-cluster"},
+		"initial-cluster":    {func(cfg *flotilla.Config) { cfg.InitialCluster = without(c.Addrs, 3) }, "initial-cluster"},
+		"address in cluster": {func(cfg *flotilla.Config) { cfg.InitialCluster = moved(c.Addrs) }, "initial-cluster"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := first
@@ -108,14 +108,14 @@ func TestWrongFirstList(t *testing.T) {
 		}
 		return contradiction.Next
 	}
-	text := next(moved(c.addrs))
+	text := next(moved(c.Addrs))
 	if !strings.Contains(text, "has no data yet") || !strings.Contains(text, "--start-empty") {
 		t.Errorf("before anything has happened: %s", text)
 	}
 
 	c.openAll()
 	c.closeAll()
-	if text := next(without(c.addrs, 3)); strings.Contains(text, "--start-empty") ||
+	if text := next(without(c.Addrs, 3)); strings.Contains(text, "--start-empty") ||
 		strings.Contains(text, "has no data") {
 		t.Errorf("after the cluster was up: %s", text)
 	}
@@ -138,7 +138,7 @@ func TestDialledElsewhere(t *testing.T) {
 	}
 	c.openAll()
 	c.close(1)
-	if !strings.Contains(log.String(), reported) || !strings.Contains(log.String(), "registered="+c.addrs[1]) {
+	if !strings.Contains(log.String(), reported) || !strings.Contains(log.String(), "registered="+c.Addrs[1]) {
 		t.Errorf("it listens elsewhere and does not say so:\n%s", log)
 	}
 }
@@ -151,7 +151,7 @@ func TestRestartAfterNewCA(t *testing.T) {
 	c.close(1)
 	ca, err := pki.CreateCA("test")
 	check(t, err)
-	c.ca = ca
+	c.CA = ca
 	c.open(1)
 	c.awaitReady(1)
 }
@@ -233,7 +233,7 @@ func TestRejoinAfterFullDisk(t *testing.T) {
 		c.openAll()
 		view := c.hosts[3].View()
 		c.close(3)
-		check(t, bootstrap.MarkSuperseded(c.dirOf(3), view))
+		check(t, bootstrap.MarkSuperseded(c.DirOf(3), view))
 		full := &probe.Node{CatalogSpace: func(string) (int64, error) { return 0, nil }}
 		_, err := flotilla.Open(probe.With(t.Context(), full), c.config(3))
 		if !errors.Is(err, flotilla.ErrNoSpace) {
@@ -253,7 +253,7 @@ func TestLeaderHasADiskThatTheNodeMissed(t *testing.T) {
 		time.Sleep(5 * time.Second) // node 5 learns every generation
 		c.close(5)
 		c.close(3)
-		check(t, os.RemoveAll(c.dirOf(3)))
+		check(t, os.RemoveAll(c.DirOf(3)))
 		c.reopenWiped(3)
 		eventually(t, "node 3 leads group 0", func() bool {
 			return c.hosts[1].Admin().TransferLeader(t.Context(), 0, 3) == nil
@@ -339,12 +339,12 @@ func (c *testCluster) wantAddresses(want addresses) {
 func TestListMovesCluster(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		for i, list := range []addresses{
-			c.addrs,
+			c.Addrs,
 			{1: "127.0.11.1:7400", 2: "127.0.11.2:7400", 3: "127.0.11.3:7400"},
 			{1: "127.0.11.2:7400", 2: "127.0.11.1:7400", 3: "127.0.11.3:7400"},
-			c.addrs,
+			c.Addrs,
 		} {
-			c.addrs = list
+			c.Addrs = list
 			c.openAll()
 			c.wantAddresses(list)
 			if got := add(t, c.hosts[1], 1, 1); got != uint64(i+1) {
@@ -368,8 +368,8 @@ func TestAddressListIsAppliedOnce(t *testing.T) {
 			t.Fatalf("a node that does not listen at its listed address: %v", err)
 		}
 
-		unmoved := c.addrs[3]
-		c.addrs = maps.Clone(list)
+		unmoved := c.Addrs[3]
+		c.Addrs = maps.Clone(list)
 		c.change = func(cfg *flotilla.Config) { cfg.InitialCluster, cfg.Advertise = list, list[cfg.NodeID] }
 		c.open(1)
 		c.open(2)
@@ -380,9 +380,9 @@ func TestAddressListIsAppliedOnce(t *testing.T) {
 		c.awaitReady(3)
 		c.wantAddresses(list)
 
-		c.addrs[3] = "127.0.12.3:7400"
-		check(t, c.hosts[1].Admin().MoveNode(t.Context(), 3, c.addrs[3]))
-		c.wantAddresses(c.addrs)
+		c.Addrs[3] = "127.0.12.3:7400"
+		check(t, c.hosts[1].Admin().MoveNode(t.Context(), 3, c.Addrs[3]))
+		c.wantAddresses(c.Addrs)
 		c.closeAll()
 		_, err = flotilla.Open(t.Context(), c.config(3))
 		if e, ok := errors.AsType[*flotilla.ContradictionError](err); !ok || e.Setting != "advertise" {
@@ -390,7 +390,7 @@ func TestAddressListIsAppliedOnce(t *testing.T) {
 		}
 		c.change = func(cfg *flotilla.Config) { cfg.InitialCluster = list }
 		c.openAll()
-		c.wantAddresses(c.addrs)
+		c.wantAddresses(c.Addrs)
 	})
 }
 
@@ -401,9 +401,9 @@ func TestMovedWhileDown(t *testing.T) {
 		c.openAll()
 		c.close(3)
 		time.Sleep(3 * time.Second)
-		c.addrs[3] = "127.0.12.3:7400"
-		check(t, c.hosts[1].Admin().MoveNode(t.Context(), 3, c.addrs[3]))
-		advertise := func(cfg *flotilla.Config) { cfg.InitialCluster, cfg.Advertise = nil, c.addrs[3] }
+		c.Addrs[3] = "127.0.12.3:7400"
+		check(t, c.hosts[1].Admin().MoveNode(t.Context(), 3, c.Addrs[3]))
+		advertise := func(cfg *flotilla.Config) { cfg.InitialCluster, cfg.Advertise = nil, c.Addrs[3] }
 		c.change = advertise
 		_, err := flotilla.Open(t.Context(), c.config(3))
 		if err == nil || !strings.Contains(err.Error(), "once without advertise") {
@@ -427,7 +427,7 @@ func TestMovedWhileDown(t *testing.T) {
 		c.change = advertise
 		c.open(3)
 		c.closeAll()
-		c.addrs[3] = "127.0.13.3:7400"
+		c.Addrs[3] = "127.0.13.3:7400"
 		if !warns() {
 			t.Error("no warning at a wrong address")
 		}

@@ -17,7 +17,6 @@ import (
 	"sync"
 	"testing"
 	"testing/iotest"
-	"time"
 
 	"flotilla"
 	"flotilla/internal/host/replica/owner"
@@ -96,18 +95,12 @@ func exported(t *testing.T, c *testCluster, n int, more ...string) (export []byt
 
 func querySummary(t *testing.T, h *flotilla.Host, id flotilla.GroupID) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-	defer cancel()
-	for {
-		answer, err := h.Group(id).Query(ctx, nil)
-		if err == nil {
-			return string(answer)
-		}
-		if ctx.Err() != nil {
-			t.Fatal(err)
-		}
-		backOff(ctx)
-	}
+	var answer []byte
+	check(t, patiently.Retry(t.Context(), func(ctx context.Context) (err error) {
+		answer, err = h.Group(id).Query(ctx, nil)
+		return err
+	}))
+	return string(answer)
 }
 
 // checkImported returns an error unless group id has the state of answer on all nodes, and takes
@@ -190,7 +183,7 @@ func testImportGroup(t *testing.T, c *testCluster) {
 // files lists what a node keeps of snapshots.
 func files(t *testing.T, c *testCluster, node flotilla.NodeID) (names []string) {
 	t.Helper()
-	dir := filepath.Join(c.dir, fmt.Sprintf("node-%d", node))
+	dir := c.DirOf(node)
 	for _, sub := range []string{"snap", "recv"} {
 		check(t, filepath.WalkDir(filepath.Join(dir, sub), func(path string, d os.DirEntry, err error) error {
 			if rel, _ := filepath.Rel(dir, path); err == nil && rel != sub && !owner.IsMark(d.Name()) {
@@ -209,9 +202,7 @@ func files(t *testing.T, c *testCluster, node flotilla.NodeID) (names []string) 
 // and as many live groups as before.
 func awaitCleanUp(t *testing.T, c *testCluster, node flotilla.NodeID, live []flotilla.GroupID) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-	defer cancel()
-	for {
+	patiently.Must(t, func() error {
 		h := c.hosts[node]
 		var stray []string
 		for _, name := range files(t, c, node) {
@@ -224,14 +215,11 @@ func awaitCleanUp(t *testing.T, c *testCluster, node flotilla.NodeID, live []flo
 
 		replicas := len(h.Replicas())
 		if len(h.View().Imports) == 0 && len(stray) == 0 && slices.Equal(h.Groups(), live) && replicas <= len(live) {
-			return
+			return nil
 		}
-		if ctx.Err() != nil {
-			t.Fatalf("imports %+v, files %v, groups %v instead of %v, %d replicas",
-				h.View().Imports, stray, h.Groups(), live, replicas)
-		}
-		backOff(ctx)
-	}
+		return fmt.Errorf("imports %+v, files %v, groups %v instead of %v, %d replicas",
+			h.View().Imports, stray, h.Groups(), live, replicas)
+	})
 }
 
 // A refused import leaves nothing behind, and its error says why. Input that is no export does not
@@ -359,7 +347,7 @@ func cutOffAt(t *testing.T, step string) {
 	check(t, h.Kill())
 	delete(c.hosts, 1)
 	if step == "named" {
-		store, err := snapshotstream.Open(snapshotstream.Config{Dir: filepath.Join(c.dir, "node-1")})
+		store, err := snapshotstream.Open(snapshotstream.Config{Dir: c.DirOf(1)})
 		check(t, err)
 		w, err := store.Create(snapshotstream.State{
 			Group:      live[len(live)-1] + 1,

@@ -178,7 +178,7 @@ func TestKeyspacesWaitForEveryNode(t *testing.T) {
 				withKeyspaces(cfg)
 			}
 			if cfg.NodeID == 4 {
-				cfg.InitialCluster, cfg.Join = nil, []string{c.addrs[1]}
+				cfg.InitialCluster, cfg.Join = nil, []string{c.Addrs[1]}
 			}
 		}
 		c.openAll()
@@ -201,7 +201,7 @@ func TestKeyspacesWaitForEveryNode(t *testing.T) {
 		sleepFor(t, 2*time.Second)
 		createKeyspace(t, c.hosts[2], "a")
 
-		c.addrs[4] = "127.0.10.4:7400"
+		c.Add(4)
 		_, err = flotilla.Open(t.Context(), c.config(4))
 		_, admitted := c.hosts[1].View().Topology.Find(4)
 		if admitted || flotilla.CodeOf(err) != flotilla.CodeConflict {
@@ -220,9 +220,9 @@ func TestKeyspacesSurviveBackupAndSalvage(t *testing.T) {
 		check(t, discardKeyspace(t.Context(), a.hosts[1], "gone"))
 		saved, _ := a.save()
 		a.closeAll()
-		salvaged := filepath.Join(a.dir, "salvaged")
+		salvaged := filepath.Join(a.Dir, "salvaged")
 		_, err := salvage.Save(t.Context(), salvage.Config{
-			Dirs: []string{a.dirOf(1)}, Archive: salvaged,
+			Dirs: []string{a.DirOf(1)}, Archive: salvaged,
 			NewMachine: func(_ flotilla.GroupID, kind string) (flotilla.StateMachine, error) {
 				if kind == catalog.KeyspaceKind {
 					return &lineLog{}, nil
@@ -358,7 +358,7 @@ func TestDamagedMachineIsRepaired(t *testing.T) {
 func TestKeyspaceDirGoesWithTheLogs(t *testing.T) {
 	withKeyspaceCluster(t, 3, func(t *testing.T, c *testCluster) {
 		createKeyspace(t, c.hosts[3], "a")
-		file := filepath.Join(c.dirOf(3), flotilla.KeyspaceDir, "3.db")
+		file := filepath.Join(c.DirOf(3), flotilla.KeyspaceDir, "3.db")
 		plant := func() {
 			check(t, os.MkdirAll(filepath.Dir(file), 0o700))
 			check(t, os.WriteFile(file, make([]byte, 1234), 0o600))
@@ -370,7 +370,7 @@ func TestKeyspaceDirGoesWithTheLogs(t *testing.T) {
 
 		view := c.hosts[3].View()
 		c.close(3)
-		check(t, bootstrap.MarkSuperseded(c.dirOf(3), view))
+		check(t, bootstrap.MarkSuperseded(c.DirOf(3), view))
 		c.open(3)
 		c.awaitReady(3)
 		_, err := os.Stat(file)
@@ -378,7 +378,7 @@ func TestKeyspaceDirGoesWithTheLogs(t *testing.T) {
 		c.wantKeyspace("a", "a")
 
 		c.close(3)
-		check(t, os.RemoveAll(c.dirOf(3)))
+		check(t, os.RemoveAll(c.DirOf(3)))
 		plant()
 		_, err = flotilla.Open(t.Context(), c.config(3))
 		if _, unsafe := errors.AsType[*flotilla.UnsafeError](err); !unsafe {
@@ -496,7 +496,7 @@ func TestKeyspacesAfterARestartWithoutOneNode(t *testing.T) {
 			`[{"node":3,"generation":1,"addr":"other"},{"node":3,"generation":%d,"addr":"stored"}]`,
 			c.hosts[2].View().Topology.Nodes[2].Generation,
 		)
-		check(t, os.WriteFile(filepath.Join(c.dirOf(1), "etcd-peers"), []byte(stored), 0o600))
+		check(t, os.WriteFile(filepath.Join(c.DirOf(1), "etcd-peers"), []byte(stored), 0o600))
 		if got := c.open(1).EtcdAddr(3); got != "stored" {
 			t.Errorf("the stored file gives %q", got)
 		}

@@ -73,7 +73,7 @@ func testKeyspaceFileIsRebuilt(t *testing.T, c *testCluster, corrupt func([]byte
 	check(t, err)
 	stop()
 
-	files, _ := filepath.Glob(filepath.Join(c.dirOf(3), flotilla.KeyspaceDir, fmt.Sprintf("*%d.*", id)))
+	files, _ := filepath.Glob(filepath.Join(c.DirOf(3), flotilla.KeyspaceDir, fmt.Sprintf("*%d.*", id)))
 	if len(files) == 0 {
 		t.Fatal("the keyspace has no file")
 	}
@@ -119,7 +119,7 @@ func TestSoleFileServesWithoutSnapshots(t *testing.T) {
 			_, err = c.hosts[1].Group(id).Snapshot(t.Context())
 			check(t, err)
 			stop()
-			snapshots, _ := filepath.Glob(filepath.Join(c.dirOf(1), "snap", id.String(), "*.snap"))
+			snapshots, _ := filepath.Glob(filepath.Join(c.DirOf(1), "snap", id.String(), "*.snap"))
 			if len(snapshots) == 0 {
 				t.Fatal("the keyspace has no snapshot")
 			}
@@ -156,7 +156,7 @@ func TestFileOutlastsItsReplicaUntilTheNextIsComplete(t *testing.T) {
 		check(t, err)
 		_, err = c.hosts[3].Group(id).Snapshot(t.Context()) // writes the file
 		check(t, err)
-		aside := filepath.Join(c.dirOf(3), flotilla.KeyspaceDir, id.String()+".tree.damaged")
+		aside := filepath.Join(c.DirOf(3), flotilla.KeyspaceDir, id.String()+".tree.damaged")
 
 		c.hosts[3].ReportDamage(id, errors.New("the log has a wrong bit"))
 		eventually(t, "the intact file is set aside", func() bool {

@@ -88,7 +88,7 @@ func TestNodeThatCatchesUpGetsEachEntryOnce(t *testing.T) {
 		// The backlog almost fills the leader's queue. So later commands find no room, while
 		// earlier ones of their groups are still under way.
 		write(6)
-		c.sim.Limit(leader.Addr(), 6_000_000)
+		c.Net.Limit(leader.Addr(), 6_000_000)
 		returned := c.open(follower.NodeID())
 		write(6)
 		sleepFor(t, 20*time.Second) // copies would arrive after the node has caught up

@@ -53,7 +53,7 @@ func TestConfigIsDetachedFromTheCaller(t *testing.T) {
 	home, away := t.TempDir(), t.TempDir()
 	t.Chdir(home)
 	simulated(t, 1, func(t *testing.T, c *testCluster) {
-		bundle, err := c.ca.IssueNode("test", 1, nil, time.Hour)
+		bundle, err := c.CA.IssueNode("test", 1, nil, time.Hour)
 		check(t, err)
 		check(t, bundle.WriteDir("tls"))
 		kinds := map[string]flotilla.Kind{"saved": {New: newSavedCounter}}
@@ -337,7 +337,7 @@ func TestCorrectedMachineRecovers(t *testing.T) {
 // restart closes all nodes and opens them with a change of their Config.
 func (c *testCluster) restart(change func(*flotilla.Config)) {
 	c.t.Helper()
-	for id := range c.addrs {
+	for id := range c.Addrs {
 		c.close(id)
 	}
 	c.change = change
@@ -348,17 +348,16 @@ func (c *testCluster) restart(change func(*flotilla.Config)) {
 // has no majority: a node that never learned that the command is committed has not applied it.
 func (c *testCluster) awaitQuarantine(group flotilla.GroupID) {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.t.Context(), time.Minute)
-	defer cancel()
-	for out := 0; 2*out <= len(c.hosts); backOff(ctx) {
-		out = 0
+	often.For(time.Minute).Must(c.t, func() error {
+		out := 0
 		for _, h := range c.hosts {
 			if h.Status().Groups[group].Err != nil {
 				out++
 			}
 		}
-		if ctx.Err() != nil {
-			c.t.Fatalf("group %d is out of service on %d nodes only", group, out)
+		if 2*out <= len(c.hosts) {
+			return fmt.Errorf("group %d is out of service on %d nodes only", group, out)
 		}
-	}
+		return nil
+	})
 }

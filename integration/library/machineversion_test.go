@@ -166,14 +166,14 @@ func TestOldProgramIsRefused(t *testing.T) {
 			t.Fatalf("at its own directory: %v, after %d constructors", err, *constructed)
 		}
 
-		check(t, os.RemoveAll(c.dirOf(3)))
+		check(t, os.RemoveAll(c.DirOf(3)))
 		c.open(3)
 		c.wantTooOld(3)
 
-		check(t, os.RemoveAll(c.dirOf(3)))
+		check(t, os.RemoveAll(c.DirOf(3)))
 		join := func() (*flotilla.Host, error) {
 			cfg := c.config(3)
-			cfg.InitialCluster, cfg.Join = nil, []string{c.addrs[1]}
+			cfg.InitialCluster, cfg.Join = nil, []string{c.Addrs[1]}
 			return flotilla.Open(t.Context(), cfg)
 		}
 		_, err = join()
@@ -198,17 +198,17 @@ func TestNoNewCommandIsAcceptedWhileANodeHasMissedTheRise(t *testing.T) {
 		c.handOver(0, 1)
 		c.handOver(1, 1)
 		sleepFor(t, 200*time.Millisecond)
-		c.sim.Cut(c.addrs[3], c.addrs[1])
-		c.sim.Cut(c.addrs[3], c.addrs[2])
+		c.Cut(3, 1)
+		c.Cut(3, 2)
 		err := c.hosts[1].Admin().FinalizeUpgrade(ctx)
 		wantRefusal(t, err, flotilla.CodeConflict, "start or remove node 3, and finalize again")
 		_, err = c.hosts[1].Group(1).Propose(ctx, []byte(newCommand))
 		wantRefusal(t, err, flotilla.CodeNotApplied, "needs machine version 2")
 
-		c.kill(3)
+		c.Kill(3)
 		c.play(1)
 		c.open(3)
-		c.sim.Heal()
+		c.Net.Heal()
 		c.wantTooOld(3)
 
 		c.play(2)
@@ -272,8 +272,8 @@ func TestSalvagedClusterKeepsItsMachineVersion(t *testing.T) {
 		check(t, err)
 		c.closeAll()
 		cfg := salvage.Config{
-			Dirs:    []string{c.dirOf(1)},
-			Archive: filepath.Join(c.dir, "rescue"),
+			Dirs:    []string{c.DirOf(1)},
+			Archive: filepath.Join(c.Dir, "rescue"),
 			NewMachine: func(flotilla.GroupID, string) (flotilla.StateMachine, error) {
 				return &versions.Counter{Knows: 2}, nil
 			},
@@ -290,7 +290,7 @@ func TestSalvagedClusterKeepsItsMachineVersion(t *testing.T) {
 		_, err = salvage.Save(t.Context(), cfg)
 		check(t, err)
 
-		c.dir = t.TempDir()
+		c.Dir = t.TempDir()
 		c.play(1)
 		c.restore(cfg.Archive)
 		if _, err := flotilla.Open(t.Context(), c.config(1)); !errors.Is(err, flotilla.ErrMachineVersion) {
@@ -306,17 +306,17 @@ func TestNodeThatWasGivenUpCannotFailASurvivor(t *testing.T) {
 		c.rollTo(2, 1, 2, 3)
 		c.handOver(0, 1)
 		sleepFor(t, 200*time.Millisecond)
-		c.sim.Cut(c.addrs[3], c.addrs[1])
-		c.sim.Cut(c.addrs[3], c.addrs[2])
+		c.Cut(3, 1)
+		c.Cut(3, 2)
 		wantRefusal(t, c.hosts[1].Admin().FinalizeUpgrade(t.Context()), flotilla.CodeConflict, "finalize again")
 
 		// Node 3 has missed the rise, gives up the others, and goes back.
 		c.play(1)
 		generation := c.hosts[3].View().Identity.Generation
-		c.kill(3)
-		check(t, recovery.StoreGone(c.dirOf(3), generation, []flotilla.NodeID{1, 2}))
+		c.Kill(3)
+		check(t, recovery.StoreGone(c.DirOf(3), generation, []flotilla.NodeID{1, 2}))
 		c.open(3)
-		c.sim.Heal()
+		c.Net.Heal()
 		sleepFor(t, 5*time.Second)
 		if err := c.hosts[3].Err(); err != nil {
 			t.Errorf("the survivor: %v", err)
@@ -442,7 +442,7 @@ func TestNewKindGetsNoGroupUntilTheUpgradeIsFinalized(t *testing.T) {
 				for range 2 { // the kind is still new at the second start
 					c.close(1)
 					if declared != nil {
-						check(t, os.WriteFile(filepath.Join(c.dirOf(1), "kinds"), []byte("damaged"), 0o600))
+						check(t, os.WriteFile(filepath.Join(c.DirOf(1), "kinds"), []byte("damaged"), 0o600))
 					}
 					c.open(1)
 					c.awaitReady(1)

@@ -66,7 +66,7 @@ func TestSupersededDiskIsReplacedOnce(t *testing.T) {
 					return uint64(n.Generation)
 				}
 				if !marks {
-					check(t, os.MkdirAll(filepath.Join(c.dirOf(3), "superseded", "in the way"), 0o700))
+					check(t, os.MkdirAll(filepath.Join(c.DirOf(3), "superseded", "in the way"), 0o700))
 				}
 
 				old := registered()

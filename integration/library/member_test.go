@@ -17,8 +17,8 @@ import (
 // withLastingCredentials runs f with n nodes whose credentials outlast their data directories.
 func withLastingCredentials(t *testing.T, n int, f func(t *testing.T, c *testCluster, caDir string)) {
 	simulated(t, n, func(t *testing.T, c *testCluster) {
-		caDir := filepath.Join(c.dir, "ca")
-		check(t, c.ca.WriteDir(caDir))
+		caDir := filepath.Join(c.Dir, "ca")
+		check(t, c.CA.WriteDir(caDir))
 		c.change = func(cfg *flotilla.Config) {
 			cfg.TLS, cfg.CADir = nil, caDir
 			withDurableCounters(cfg)
@@ -37,15 +37,15 @@ func TestFoundersWithoutTheirVolumesFoundNothing(t *testing.T) {
 			check(c.t, err)
 			check(c.t, ca.WriteDir(caDir))
 		},
-		"with an edited list": func(c *testCluster, _ string) { delete(c.addrs, 3) },
+		"with an edited list": func(c *testCluster, _ string) { delete(c.Addrs, 3) },
 	}
 	for name, change := range changes {
 		t.Run(name, func(t *testing.T) {
 			withLastingCredentials(t, 3, func(t *testing.T, c *testCluster, caDir string) {
 				c.countToFive()
 				change(c, caDir)
-				for id := range c.addrs {
-					check(t, os.Rename(c.dirOf(id), c.dirOf(id)+".volume"))
+				for id := range c.Addrs {
+					check(t, os.Rename(c.DirOf(id), c.DirOf(id)+".volume"))
 					c.open(id)
 				}
 
@@ -58,7 +58,7 @@ func TestFoundersWithoutTheirVolumesFoundNothing(t *testing.T) {
 				wantNothingServed(t, c.hosts[1], 1)
 
 				// The advice for a founding on purpose needs no restart.
-				for id := range c.addrs {
+				for id := range c.Addrs {
 					check(t, os.Remove(filepath.Join(caDir, "member-"+id.String())))
 				}
 				c.awaitReady(1)
@@ -70,22 +70,22 @@ func TestFoundersWithoutTheirVolumesFoundNothing(t *testing.T) {
 func TestMemberWithItsNoteJoinsAfterALostDisk(t *testing.T) {
 	withLastingCredentials(t, 3, func(t *testing.T, c *testCluster, _ string) {
 		c.countToFive()
-		check(t, os.RemoveAll(c.dirOf(1)))
+		check(t, os.RemoveAll(c.DirOf(1)))
 		c.wantFive()
 	})
 }
 
 func TestLoneMemberFoundsNoSecondCluster(t *testing.T) {
 	withLastingCredentials(t, 1, func(t *testing.T, c *testCluster, caDir string) {
-		note, volume := filepath.Join(caDir, "member-1"), c.dirOf(1)+".volume"
+		note, volume := filepath.Join(caDir, "member-1"), c.DirOf(1)+".volume"
 		c.countToFive()
 		check(t, os.Remove(note)) // as after an older release
 		c.wantFive()
 		c.closeAll()
 
-		check(t, os.Rename(c.dirOf(1), volume))
+		check(t, os.Rename(c.DirOf(1), volume))
 		c.wantRefusal(1, note)
-		check(t, os.Rename(volume, c.dirOf(1))) // the refusal has left nothing in the way
+		check(t, os.Rename(volume, c.DirOf(1))) // the refusal has left nothing in the way
 
 		usual := c.change
 		c.change = func(cfg *flotilla.Config) {
@@ -104,8 +104,8 @@ func TestNoteIsNotInTheWayOfARestore(t *testing.T) {
 		c.openAll()
 		path, _ := c.save()
 		c.closeAll()
-		for id := range c.addrs {
-			check(t, os.RemoveAll(c.dirOf(id)))
+		for id := range c.Addrs {
+			check(t, os.RemoveAll(c.DirOf(id)))
 		}
 		c.restore(path)
 		c.wantFive()

@@ -78,7 +78,7 @@ func TestMetadataRestoredFromASnapshot(t *testing.T) {
 		}
 
 		c.close(1)
-		stored, err := catalog.Inspect(c.dir+"/node-1/catalog.db", time.Second)
+		stored, err := catalog.Inspect(c.Dir+"/node-1/catalog.db", time.Second)
 		check(t, err)
 		if stored.Epoch != next.Epoch || stored.Applied != before.Applied+200 {
 			t.Errorf("on disk: epoch %d, applied %d", stored.Epoch, stored.Applied)
@@ -150,7 +150,7 @@ func TestCommittedButUnstoredCommandHasUnknownOutcome(t *testing.T) {
 func TestNodeFailsWithItsCatalog(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()
-		check(t, os.Truncate(filepath.Join(c.dirOf(3), "catalog.db"), int64(2*os.Getpagesize())))
+		check(t, os.Truncate(filepath.Join(c.DirOf(3), "catalog.db"), int64(2*os.Getpagesize())))
 		eventually(t, "node 4 is announced", func() bool {
 			return c.hosts[1].Admin().AddNode(t.Context(), 4, "127.0.0.1:9") == nil
 		})

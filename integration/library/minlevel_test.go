@@ -18,7 +18,7 @@ import (
 
 // openBelowMinLevel starts all nodes as the last release, in a cluster that is not finalized.
 func (c *testCluster) openBelowMinLevel() {
-	for id := range c.addrs {
+	for id := range c.Addrs {
 		c.probes[id] = &probe.Node{TopLevel: level.MinServing, NoMinLevel: true}
 	}
 	c.openAll()
@@ -46,10 +46,10 @@ func TestClusterRaisesItselfToMinLevelAndNoFurther(t *testing.T) {
 			c.change = func(cfg *flotilla.Config) {
 				cfg.MachineVersion, cfg.Vet = 2, func([]byte) error { return nil }
 			}
-			for id := range c.addrs {
+			for id := range c.Addrs {
 				c.upgradeNode(id)
 			}
-			for id := range c.addrs {
+			for id := range c.Addrs {
 				c.awaitReady(id)
 			}
 			sleepFor(t, 5*time.Second)
@@ -119,10 +119,10 @@ func TestWipedMemberRejoinsBelowMinLevel(t *testing.T) {
 		add(t, c.hosts[1], 1, 7)
 		c.wipe(3)
 		c.closeAll()
-		for id := range c.addrs {
+		for id := range c.Addrs {
 			c.upgradeNode(id)
 		}
-		for id := range c.addrs {
+		for id := range c.Addrs {
 			c.awaitReady(id)
 		}
 		if got := sum(t, c.hosts[3], 1); got != 7 {
@@ -133,7 +133,7 @@ func TestWipedMemberRejoinsBelowMinLevel(t *testing.T) {
 
 func TestOlderPeerIsRefusedBelowMinLevel(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
-		for id := range c.addrs {
+		for id := range c.Addrs {
 			c.runAs(level.MinServing-1, id)
 		}
 		c.openAll()

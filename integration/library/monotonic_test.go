@@ -43,9 +43,9 @@ func TestMonotonicHandleNeverGoesBack(t *testing.T) {
 		sleepFor(t, time.Second)
 
 		// The follower's own replica gets the command only after the command's outcome.
-		c.sim.Cut(c.addrs[lagging], c.addrs[leader])
+		c.Cut(lagging, leader)
 		add(t, c.hosts[leader], 1, 1)
-		c.sim.Heal()
+		c.Net.Heal()
 		here := c.hosts[lagging].Group(1).Monotonic()
 		_, err = here.Propose(ctx, []byte("1"))
 		check(t, err)
@@ -55,8 +55,8 @@ func TestMonotonicHandleNeverGoesBack(t *testing.T) {
 
 		// A node without a replica sees a new term, and then reaches only a voter that has
 		// missed it.
-		c.sim.Cut(c.addrs[lagging], c.addrs[leader])
-		c.sim.Cut(c.addrs[lagging], c.addrs[followers[1]])
+		c.Cut(lagging, leader)
+		c.Net.Cut(c.Addrs[lagging], c.Addrs[followers[1]])
 		check(t, c.hosts[leader].Group(1).TransferLeader(ctx, followers[1]))
 		add(t, c.hosts[followers[1]], 1, 1)
 		informed := c.hosts[away].Group(1).Monotonic()
@@ -94,8 +94,7 @@ func TestReadDoesNotGoBackWhileTheReplicaReplays(t *testing.T) {
 		check(t, err)
 		shown := add(t, c.hosts[leader], 1, 1)
 		for _, id := range voters {
-			check(t, c.hosts[id].Kill())
-			delete(c.hosts, id)
+			c.Kill(id)
 		}
 
 		c.open(leader)

@@ -89,9 +89,9 @@ func TestNamedGroupKeepsItsOwnNumberOfReplicas(t *testing.T) {
 		c.change = func(cfg *flotilla.Config) {
 			withDurableCounters(cfg)
 			if cfg.NodeID > 3 {
-				cfg.InitialCluster, cfg.Groups, cfg.Join = nil, 0, []string{c.addrs[1]}
+				cfg.InitialCluster, cfg.Groups, cfg.Join = nil, 0, []string{c.Addrs[1]}
 			} else {
-				cfg.InitialCluster = map[flotilla.NodeID]string{1: c.addrs[1], 2: c.addrs[2], 3: c.addrs[3]}
+				cfg.InitialCluster = map[flotilla.NodeID]string{1: c.Addrs[1], 2: c.Addrs[2], 3: c.Addrs[3]}
 			}
 		}
 		c.openAll()
@@ -129,7 +129,7 @@ func TestNamedGroupKeepsItsOwnNumberOfReplicas(t *testing.T) {
 		id, _ := h.View().NamedGroup("one")
 		g, _ := h.View().FindGroup(id)
 		lost := g.Members.Voters[3]
-		c.kill(lost)
+		c.Kill(lost)
 		sleepFor(t, 5*time.Second)
 		check(t, h.Admin().RemoveNode(ctx, lost, flotilla.Force))
 		wantSizes("the loss of a node", sizes, lost)
@@ -224,7 +224,7 @@ func TestNamedGroupIsFoundWithoutGroup0(t *testing.T) {
 		check(t, err)
 		for id := range c.hosts {
 			if id != survivor {
-				c.kill(id)
+				c.Kill(id)
 			}
 		}
 		sleepFor(t, 5*time.Second)
@@ -259,9 +259,9 @@ func TestNamedGroupSurvivesSalvage(t *testing.T) {
 		sleepFor(t, time.Second)
 		a.closeAll()
 
-		path := filepath.Join(a.dir, "salvaged")
+		path := filepath.Join(a.Dir, "salvaged")
 		_, err := salvage.Save(t.Context(), salvage.Config{
-			Dirs:    []string{a.dirOf(1), a.dirOf(2), a.dirOf(3)},
+			Dirs:    []string{a.DirOf(1), a.DirOf(2), a.DirOf(3)},
 			Archive: path,
 			NewMachine: func(flotilla.GroupID, string) (flotilla.StateMachine, error) {
 				return &durableCounter{}, nil

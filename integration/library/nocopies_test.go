@@ -88,7 +88,7 @@ func copiesIn(t testing.TB, dir string) []string {
 func (c *blobCluster) wantCopies(when string, want bool) {
 	c.t.Helper()
 	for id := range c.hosts {
-		if names := copiesIn(c.t, c.dirOf(id)); (len(names) > 0) != want {
+		if names := copiesIn(c.t, c.DirOf(id)); (len(names) > 0) != want {
 			c.t.Fatalf("%s, node %d has the copies %v", when, id, names)
 		}
 	}
@@ -113,7 +113,7 @@ func (c *blobCluster) loseStates(lost ...flotilla.NodeID) {
 	for _, id := range lost {
 		delete(c.machines, id)
 	}
-	for id := range c.addrs {
+	for id := range c.Addrs {
 		c.open(id)
 	}
 }
@@ -129,7 +129,7 @@ func TestCopyGoesAfterItHasServed(t *testing.T) {
 		c.store(150)
 		c.open(3)
 		c.awaitState()
-		if len(copiesIn(t, c.dirOf(3))) == 0 {
+		if len(copiesIn(t, c.DirOf(3))) == 0 {
 			t.Fatal("the follower has caught up without a snapshot")
 		}
 		// A restart must not make the nodes forget their copies.
@@ -141,7 +141,7 @@ func TestCopyGoesAfterItHasServed(t *testing.T) {
 		_, err := c.hosts[1].Group(1).Export(t.Context(), io.Discard)
 		check(t, err)
 		c.store(40)
-		if len(copiesIn(t, c.dirOf(1))) != 1 {
+		if len(copiesIn(t, c.DirOf(1))) != 1 {
 			t.Fatal("a later snapshot has removed a copy that was just used")
 		}
 		sleepFor(t, afterCopiesGo)
@@ -208,8 +208,8 @@ func TestSalvageNeedsTheFilesOfAMachineWithoutCopies(t *testing.T) {
 		c.closeAll()
 		var rebuilt *blobs
 		cfg := salvage.Config{
-			Dirs:    []string{c.dirOf(1), c.dirOf(2)},
-			Archive: filepath.Join(c.dir, "salvaged"),
+			Dirs:    []string{c.DirOf(1), c.DirOf(2)},
+			Archive: filepath.Join(c.Dir, "salvaged"),
 			NewMachine: func(flotilla.GroupID, string) (flotilla.StateMachine, error) {
 				rebuilt = newBlobs(t)
 				return rebuilt, nil
@@ -220,7 +220,7 @@ func TestSalvageNeedsTheFilesOfAMachineWithoutCopies(t *testing.T) {
 			t.Fatalf("without Kept, Save says %v", err)
 		}
 
-		machines := map[string]*blobs{c.dirOf(1): c.machines[1], c.dirOf(2): c.machines[2]}
+		machines := map[string]*blobs{c.DirOf(1): c.machines[1], c.DirOf(2): c.machines[2]}
 		cfg.Kept = func(dir string, _ wire.ClusterID) ([]salvage.Kept, error) {
 			m := machines[dir]
 			write := func(w io.Writer) error {

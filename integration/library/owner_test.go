@@ -53,14 +53,14 @@ func (c *testCluster) wantFive() {
 func TestFolderOfAnotherDirectoryIsRefused(t *testing.T) {
 	// Each returns a data directory that has been in use.
 	others := map[string]func(c *testCluster) string{
-		"a peer": func(c *testCluster) string { return c.dirOf(2) },
+		"a peer": func(c *testCluster) string { return c.DirOf(2) },
 		"another cluster": func(c *testCluster) string {
 			other := c.another(1)
 			other.countToFive()
-			return other.dirOf(1)
+			return other.DirOf(1)
 		},
 		"a clone that has run": func(c *testCluster) string {
-			own, clone := c.dirOf(1), c.t.TempDir()
+			own, clone := c.DirOf(1), c.t.TempDir()
 			check(c.t, os.CopyFS(clone, sparse.DirFS(own)))
 			exchange(c.t, own, clone)
 			c.open(1)
@@ -70,9 +70,9 @@ func TestFolderOfAnotherDirectoryIsRefused(t *testing.T) {
 		},
 		"a second founding": func(c *testCluster) string {
 			again := c.another(0)
-			again.ca, again.addrs = c.ca, c.addrs
+			again.CA, again.Addrs = c.CA, c.Addrs
 			again.countToFive()
-			return again.dirOf(1)
+			return again.DirOf(1)
 		},
 	}
 	for name, other := range others {
@@ -81,7 +81,7 @@ func TestFolderOfAnotherDirectoryIsRefused(t *testing.T) {
 				c.countToFive()
 				dir := other(c)
 				for _, part := range []string{"log", "snap", "recv"} {
-					own, foreign := filepath.Join(c.dirOf(1), part), filepath.Join(dir, part)
+					own, foreign := filepath.Join(c.DirOf(1), part), filepath.Join(dir, part)
 					exchange(t, own, foreign)
 					c.wantRefusal(1, own)
 					exchange(t, own, foreign)
@@ -95,12 +95,12 @@ func TestFolderOfAnotherDirectoryIsRefused(t *testing.T) {
 func TestFolderWithoutAMarkIsTakenOnlyAfterAnOlderRelease(t *testing.T) {
 	simulated(t, 1, func(t *testing.T, c *testCluster) {
 		c.countToFive()
-		log := filepath.Join(c.dirOf(1), "log")
+		log := filepath.Join(c.DirOf(1), "log")
 		check(t, owner.Unmark(log))
 		c.wantRefusal(1, log)
 
 		// Every release counts its starts.
-		stored, err := catalog.Open(filepath.Join(c.dirOf(1), "catalog.db"), catalog.Options{})
+		stored, err := catalog.Open(filepath.Join(c.DirOf(1), "catalog.db"), catalog.Options{})
 		check(t, err)
 		_, err = stored.NextIncarnation()
 		check(t, errors.Join(err, stored.Close()))
@@ -115,7 +115,7 @@ func TestFolderWithoutAMarkIsTakenOnlyAfterAnOlderRelease(t *testing.T) {
 
 func (c *testCluster) identityOf(id flotilla.NodeID) catalog.Identity {
 	c.t.Helper()
-	view, err := catalog.Inspect(filepath.Join(c.dirOf(id), "catalog.db"), 0)
+	view, err := catalog.Inspect(filepath.Join(c.DirOf(id), "catalog.db"), 0)
 	check(c.t, err)
 	return view.Identity
 }
@@ -123,9 +123,9 @@ func (c *testCluster) identityOf(id flotilla.NodeID) catalog.Identity {
 func TestEmptyVolumePassesToTheNextDirectory(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.countToFive()
-		volume, place := filepath.Join(c.dir, "volume"), filepath.Join(c.dirOf(3), "recv")
+		volume, place := filepath.Join(c.Dir, "volume"), filepath.Join(c.DirOf(3), "recv")
 		check(t, os.Rename(place, volume))
-		check(t, errors.Join(os.RemoveAll(c.dirOf(3)), os.Mkdir(c.dirOf(3), 0o700), os.Symlink(volume, place)))
+		check(t, errors.Join(os.RemoveAll(c.DirOf(3)), os.Mkdir(c.DirOf(3), 0o700), os.Symlink(volume, place)))
 		c.wantFive()
 		c.closeAll()
 		c.wantFive()

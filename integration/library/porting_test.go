@@ -84,7 +84,7 @@ func TestForeignStateIsNeverErased(t *testing.T) {
 			wantFault(t, c.open(2), 2, flotilla.ErrForeignState)
 
 			c.change = func(cfg *flotilla.Config) {
-				cfg.InitialCluster, cfg.Join = nil, []string{c.addrs[1]}
+				cfg.InitialCluster, cfg.Join = nil, []string{c.Addrs[1]}
 				withMachine(4, 3, old)(cfg)
 			}
 			c.join(4)
@@ -113,7 +113,7 @@ func TestLeftoverOfAnEarlierReplica(t *testing.T) {
 		view := c.hosts[3].View()
 		c.close(3)
 		own.sum = 999
-		check(t, bootstrap.MarkSuperseded(c.dirOf(3), view))
+		check(t, bootstrap.MarkSuperseded(c.DirOf(3), view))
 		time.Sleep(2 * time.Second)
 		c.open(3)
 		c.awaitReady(3)
@@ -144,7 +144,7 @@ func TestMachineOutlivesTheDataDirectory(t *testing.T) {
 				add(t, c.hosts[3], 1, 5)
 				sum(t, c.hosts[3], 1)
 				c.close(3)
-				check(t, os.RemoveAll(c.dirOf(3)))
+				check(t, os.RemoveAll(c.DirOf(3)))
 				own.sum = 999
 				switch state {
 				case "ahead of the group":
@@ -167,7 +167,7 @@ func TestMachineOutlivesTheDataDirectory(t *testing.T) {
 				c.awaitReady(3)
 				sum(t, c.hosts[3], 1)
 				c.close(3)
-				copies, _ := filepath.Glob(filepath.Join(c.dirOf(3), "machines", "found-*"))
+				copies, _ := filepath.Glob(filepath.Join(c.DirOf(3), "machines", "found-*"))
 				copied := slices.ContainsFunc(copies, func(path string) bool {
 					data, err := os.ReadFile(path)
 					var m persistentCounter
@@ -187,7 +187,7 @@ func TestRestartRewritesNoMachineRecord(t *testing.T) {
 		c.change = withMachine(0, 0, nil)
 		c.openAll()
 		c.close(1)
-		files, _ := filepath.Glob(filepath.Join(c.dirOf(1), "machines", "*"))
+		files, _ := filepath.Glob(filepath.Join(c.DirOf(1), "machines", "*"))
 		if len(files) != 3 {
 			t.Fatalf("want two records and one copy: %v", files)
 		}
@@ -215,7 +215,7 @@ func TestDeletedGroupLeavesNoMachineRecord(t *testing.T) {
 		g, err := admin.CreateGroup(t.Context(), "", nil)
 		check(t, err)
 		recorded := func() bool {
-			_, err := os.Stat(filepath.Join(c.dirOf(1), "machines", strconv.FormatUint(uint64(g), 10)))
+			_, err := os.Stat(filepath.Join(c.DirOf(1), "machines", strconv.FormatUint(uint64(g), 10)))
 			return err == nil
 		}
 		eventually(t, "the machine is recorded", recorded)
@@ -239,7 +239,7 @@ func TestStateAheadOfTheLogIsCopiedAndRepaired(t *testing.T) {
 		c.open(3)
 		time.Sleep(5 * time.Second)
 		c.close(3)
-		copies, _ := filepath.Glob(filepath.Join(c.dirOf(3), "machines", "found-*"))
+		copies, _ := filepath.Glob(filepath.Join(c.DirOf(3), "machines", "found-*"))
 		if len(copies) != 1 || m.sum != 5 {
 			t.Errorf("copies %v, and the sum is %d; want one, and 5", copies, m.sum)
 		}
@@ -261,7 +261,7 @@ func TestStateWithoutAnIndexIsCopiedAndNamed(t *testing.T) {
 		}
 		c.openAll()
 		time.Sleep(3 * time.Second)
-		copies, _ := filepath.Glob(filepath.Join(c.dirOf(1), "machines", "found-*"))
+		copies, _ := filepath.Glob(filepath.Join(c.DirOf(1), "machines", "found-*"))
 		if len(copies) != 1 || strings.Count(logged(), "began with more state") != 1 {
 			t.Fatalf("copies %v, log %q", copies, logged())
 		}

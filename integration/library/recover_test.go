@@ -37,8 +37,7 @@ func (c *testCluster) loseNodes(ids ...flotilla.NodeID) {
 	c.t.Helper()
 	time.Sleep(2 * time.Second) // the replicas catch up, and the nodes store their generations
 	for _, id := range ids {
-		check(c.t, c.hosts[id].Kill())
-		delete(c.hosts, id)
+		c.Kill(id)
 	}
 	time.Sleep(5 * time.Second)
 }
@@ -48,7 +47,7 @@ func (c *testCluster) loseDisks(ids ...flotilla.NodeID) {
 	c.t.Helper()
 	c.loseNodes(ids...)
 	for _, id := range ids {
-		check(c.t, os.RemoveAll(c.dirOf(id)))
+		check(c.t, os.RemoveAll(c.DirOf(id)))
 		c.open(id)
 	}
 	time.Sleep(5 * time.Second)

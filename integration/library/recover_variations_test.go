@@ -50,7 +50,7 @@ func TestRecoverRefusesBeforeAnyChange(t *testing.T) {
 func TestRecoverNeedsUpgradedSurvivorsButNoFinalization(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.useStrictCounters()
-		for id := range c.addrs {
+		for id := range c.Addrs {
 			c.runAs(level.Version10, id)
 		}
 		c.openAll()

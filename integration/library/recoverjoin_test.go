@@ -16,7 +16,7 @@ func TestRecoverWaitsForANodeThatIsSlowToJoin(t *testing.T) {
 		c.openAll()
 		h := c.hosts[1]
 		c.loseNodes(2, 3, 4, 5)
-		check(t, os.RemoveAll(c.dirOf(2)))
+		check(t, os.RemoveAll(c.DirOf(2)))
 		c.open(2)
 		eventually(t, "node 2 waits", func() bool { return slices.Contains(h.Health().Waiting, 2) })
 

@@ -17,7 +17,7 @@ import (
 func withRefoundedCluster(t *testing.T, f func(t *testing.T, c *testCluster, mount func(flotilla.NodeID))) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) { // certificates that outlast the test's days
-			bundle, err := c.ca.IssueNode("test", cfg.NodeID, []string{"127.0.0.1"}, 90*24*time.Hour)
+			bundle, err := c.CA.IssueNode("test", cfg.NodeID, []string{"127.0.0.1"}, 90*24*time.Hour)
 			check(t, err)
 			credentials, err := bundle.Credentials()
 			check(t, err)
@@ -26,14 +26,14 @@ func withRefoundedCluster(t *testing.T, f func(t *testing.T, c *testCluster, mou
 		c.openAll()
 		add(t, c.hosts[1], 1, 5)
 		c.closeAll()
-		for id := range c.addrs {
-			check(t, os.Rename(c.dirOf(id), c.dirOf(id)+".volume"))
+		for id := range c.Addrs {
+			check(t, os.Rename(c.DirOf(id), c.DirOf(id)+".volume"))
 		}
 
 		c.openAll()
 		f(t, c, func(id flotilla.NodeID) {
-			check(t, os.Rename(c.dirOf(id), c.dirOf(id)+".hidden"))
-			check(t, os.Rename(c.dirOf(id)+".volume", c.dirOf(id)))
+			check(t, os.Rename(c.DirOf(id), c.DirOf(id)+".hidden"))
+			check(t, os.Rename(c.DirOf(id)+".volume", c.DirOf(id)))
 		})
 	})
 }
@@ -67,7 +67,7 @@ func TestOldDiskDoesNotStopAClusterThatWasFoundedAgainLongAgo(t *testing.T) {
 		c.closeAll()
 		time.Sleep(8 * 24 * time.Hour)
 		mount(1)
-		for id := range c.addrs {
+		for id := range c.Addrs {
 			c.open(id)
 		}
 		time.Sleep(20 * time.Second)

@@ -38,10 +38,10 @@ func TestRollingRestartFailsNoNativeWrite(t *testing.T) {
 				check(t, s.Kill())
 			}
 		}()
-		for id := range c.addrs {
+		for id := range c.Addrs {
 			start(id)
 		}
-		for id := range c.addrs {
+		for id := range c.Addrs {
 			c.awaitReady(id)
 		}
 
@@ -67,7 +67,7 @@ func TestRollingRestartFailsNoNativeWrite(t *testing.T) {
 			})
 		}
 
-		for id := range c.addrs {
+		for id := range c.Addrs {
 			time.Sleep(500 * time.Millisecond)
 			check(t, services[id].Close(t.Context()))
 			start(id)
@@ -79,15 +79,15 @@ func TestRollingRestartFailsNoNativeWrite(t *testing.T) {
 // dialNative returns a client of package client that knows all nodes of a simulated cluster.
 func (c *testCluster) dialNative() *client.Client {
 	c.t.Helper()
-	bundle, err := c.ca.IssueClient("test", time.Hour)
+	bundle, err := c.CA.IssueClient("test", time.Hour)
 	check(c.t, err)
 	credentials, err := bundle.Credentials()
 	check(c.t, err)
 	cfg := client.Config{
 		TLS:  pki.NewSource(credentials).DialNode(protocol.ALPN, 0),
-		Conn: c.sim.Listen(c.t, "127.0.11.1:7400"),
+		Conn: c.Net.Listen(c.t, "127.0.11.1:7400"),
 	}
-	for _, addr := range c.addrs {
+	for _, addr := range c.Addrs {
 		cfg.Endpoints = append(cfg.Endpoints, addr)
 	}
 	cl, err := client.Dial(c.t.Context(), cfg)

@@ -71,7 +71,7 @@ func (unwritable) Close() error                       { return nil }
 
 // hasCopyOf reports whether node id has kept a copy of a counter with that sum.
 func (c *testCluster) hasCopyOf(id flotilla.NodeID, sum uint64) bool {
-	copies, _ := filepath.Glob(filepath.Join(c.dirOf(id), "machines", "found-*"))
+	copies, _ := filepath.Glob(filepath.Join(c.DirOf(id), "machines", "found-*"))
 	for _, path := range copies {
 		if state, _ := os.ReadFile(path); bytes.Equal(state, binary.BigEndian.AppendUint64(nil, sum)) {
 			return true
@@ -111,7 +111,7 @@ func testRestoreBeside(t *testing.T, old *testCluster, file *outsideFile) {
 
 	file.counter.sum = newer
 	c := old.another(3)
-	c.ca = old.ca
+	c.CA = old.CA
 	c.change = func(cfg *flotilla.Config) {
 		node := cfg.NodeID
 		cfg.Logger = slog.New(slog.DiscardHandler)

@@ -36,14 +36,14 @@ func withSmallLogs(t *testing.T, f func(t *testing.T, c *testCluster)) {
 func (c *testCluster) image(id flotilla.NodeID) string {
 	synctest.Wait()
 	dir := filepath.Join(c.t.TempDir(), "image")
-	check(c.t, os.CopyFS(dir, sparse.DirFS(c.dirOf(id))))
+	check(c.t, os.CopyFS(dir, sparse.DirFS(c.DirOf(id))))
 	return dir
 }
 
 // restoreImage replaces a part of a stopped node's directory, or all of it, by that of an image.
 func (c *testCluster) restoreImage(id flotilla.NodeID, image, part string) {
-	check(c.t, os.RemoveAll(filepath.Join(c.dirOf(id), part)))
-	check(c.t, os.Rename(filepath.Join(image, part), filepath.Join(c.dirOf(id), part)))
+	check(c.t, os.RemoveAll(filepath.Join(c.DirOf(id), part)))
+	check(c.t, os.Rename(filepath.Join(image, part), filepath.Join(c.DirOf(id), part)))
 }
 
 func wantFailure(t *testing.T, h *flotilla.Host, want error) {
@@ -123,7 +123,7 @@ func TestRevertedDirectory(t *testing.T) {
 func TestCloneStaysOut(t *testing.T) {
 	withSmallLogs(t, func(t *testing.T, c *testCluster) {
 		image, generation := c.image(3), c.registered(3)
-		c.addrs[4] = "127.0.10.4:7400"
+		c.Add(4)
 		for boot := range 3 {
 			if boot == 2 {
 				c.close(3)
@@ -137,7 +137,7 @@ func TestCloneStaysOut(t *testing.T) {
 			c.close(4)
 		}
 
-		delete(c.addrs, 4)
+		delete(c.Addrs, 4)
 		c.open(3)
 		c.awaitReady(3)
 		if add(t, c.hosts[3], 1, 1) != 2 || c.registered(3) != generation {
@@ -184,8 +184,8 @@ func TestDivergedReplicaIsRebuilt(t *testing.T) {
 		}
 
 		c.restoreImage(3, image, "")
-		for id := range c.addrs {
-			check(t, os.Remove(filepath.Join(c.dirOf(id), starts.FileName)))
+		for id := range c.Addrs {
+			check(t, os.Remove(filepath.Join(c.DirOf(id), starts.FileName)))
 		}
 
 		c.open(2)
@@ -209,7 +209,7 @@ func TestEmptyMajorityFoundsNothing(t *testing.T) {
 	withSmallLogs(t, func(t *testing.T, c *testCluster) {
 		c.closeAll()
 		for _, id := range []flotilla.NodeID{2, 3} {
-			check(t, os.RemoveAll(c.dirOf(id)))
+			check(t, os.RemoveAll(c.DirOf(id)))
 			c.open(id)
 		}
 		c.wantNoLeaders()
@@ -231,11 +231,11 @@ func TestEmptyMajorityFoundsNothing(t *testing.T) {
 func TestJoinRightAfterAKill(t *testing.T) {
 	withSmallLogs(t, func(t *testing.T, c *testCluster) {
 		check(t, c.hosts[3].Kill())
-		check(t, os.RemoveAll(c.dirOf(3)))
+		check(t, os.RemoveAll(c.DirOf(3)))
 		c.change = func(cfg *flotilla.Config) {
 			cfg.InitialCluster = nil
 			cfg.Groups = 0
-			cfg.Join = []string{c.addrs[1], c.addrs[2]}
+			cfg.Join = []string{c.Addrs[1], c.Addrs[2]}
 		}
 		c.open(3)
 		c.awaitReady(3)
@@ -249,8 +249,8 @@ func TestMoveIsNotUndone(t *testing.T) {
 		c.close(3)
 		time.Sleep(3 * time.Second)
 		image := c.image(3)
-		c.addrs[3] = "127.0.10.33:7400"
-		check(t, c.hosts[1].Admin().MoveNode(t.Context(), 3, c.addrs[3]))
+		c.Addrs[3] = "127.0.10.33:7400"
+		check(t, c.hosts[1].Admin().MoveNode(t.Context(), 3, c.Addrs[3]))
 		c.change = func(cfg *flotilla.Config) {
 			*cfg = withoutFlags(*cfg)
 			cfg.Version = "next"
@@ -259,7 +259,7 @@ func TestMoveIsNotUndone(t *testing.T) {
 			t.Helper()
 			c.open(3)
 			c.awaitReady(3)
-			if n, _ := c.view(3).Topology.Find(3); n.Addr != c.addrs[3] || n.Version != "next" {
+			if n, _ := c.view(3).Topology.Find(3); n.Addr != c.Addrs[3] || n.Version != "next" {
 				t.Fatalf("registered as %+v", n)
 			}
 			c.close(3)
@@ -281,7 +281,7 @@ func TestImageFromBeforeARejoin(t *testing.T) {
 		c.awaitReady(3)
 		c.close(3)
 
-		c.addrs[4] = "127.0.10.4:7400"
+		c.Add(4)
 		cfg := withoutFlags(c.config(4))
 		cfg.Dir, cfg.TLS = clone, c.source(3)
 		h, err := flotilla.Open(t.Context(), cfg)
@@ -314,12 +314,12 @@ func TestImageFromBeforeARejoin(t *testing.T) {
 func TestNewlyFoundedDirectoryJoins(t *testing.T) {
 	withSmallLogs(t, func(t *testing.T, c *testCluster) {
 		c.close(3)
-		check(t, os.RemoveAll(c.dirOf(3)))
-		c.change = func(cfg *flotilla.Config) { cfg.InitialCluster = addresses{1: c.addrs[1], 3: c.addrs[3]} }
+		check(t, os.RemoveAll(c.DirOf(3)))
+		c.change = func(cfg *flotilla.Config) { cfg.InitialCluster = addresses{1: c.Addrs[1], 3: c.Addrs[3]} }
 		c.open(3)
 		time.Sleep(3 * time.Second)
 		c.close(3)
-		c.change = func(cfg *flotilla.Config) { cfg.InitialCluster, cfg.Join = nil, []string{c.addrs[1]} }
+		c.change = func(cfg *flotilla.Config) { cfg.InitialCluster, cfg.Join = nil, []string{c.Addrs[1]} }
 		joined := c.open(3).View().Identity
 		c.awaitReady(3)
 		c.close(3)
@@ -336,10 +336,10 @@ func TestJoinKeepsWritesOfANewlyFoundedNode(t *testing.T) {
 		c.open(1)
 		c.close(1)
 		c.plantUndecidedWrite(1)
-		c.change = func(cfg *flotilla.Config) { cfg.InitialCluster, cfg.Join = nil, []string{c.addrs[2]} }
+		c.change = func(cfg *flotilla.Config) { cfg.InitialCluster, cfg.Join = nil, []string{c.Addrs[2]} }
 		c.open(1)
 		c.close(1)
-		wantCommandIn(t, c.dirOf(1), 1)
+		wantCommandIn(t, c.DirOf(1), 1)
 	})
 }
 
@@ -350,11 +350,11 @@ func TestOneLiarStopsNobody(t *testing.T) {
 		c.openAll()
 		add(t, c.hosts[1], 1, 5)
 		c.close(3)
-		conn := c.sim.Listen(t, "127.0.10.99:7400")
+		conn := c.Net.Listen(t, "127.0.10.99:7400")
 		liar := &quic.Transport{Conn: conn}
 		for id, h := range c.hosts {
 			for _, reason := range []quictransport.Reason{quictransport.ReasonRemoved, quictransport.ReasonGeneration} {
-				addr, err := net.ResolveUDPAddr("udp4", c.addrs[id])
+				addr, err := net.ResolveUDPAddr("udp4", c.Addrs[id])
 				check(t, err)
 				addr.IP = addr.IP.To4() // as the simulated network knows it
 				qc, err := liar.Dial(t.Context(), addr, c.source(3).DialNode(pki.PeerProtocol, id), &quic.Config{})

@@ -38,7 +38,7 @@ func TestRevokedCertificateEntersNoRestoredCluster(t *testing.T) {
 			Archive:  path,
 			Dir:      t.TempDir(),
 			NodeID:   2,
-			Nodes:    b.addrs,
+			Nodes:    b.Addrs,
 			BumpTime: time.Now(),
 			TLS:      revoked,
 		})
@@ -58,8 +58,8 @@ func TestRevokedCertificateEntersNoRestoredCluster(t *testing.T) {
 
 		third := b.source(3)
 		check(t, inside.Admin(b.hosts[1]).Revoke(ctx, certauth.RevocationOf(third.Current().Certificate.Leaf)))
-		members := []string{b.addrs[1], b.addrs[2]}
-		b.addrs[3] = "127.1.10.3:7400"
+		members := []string{b.Addrs[1], b.Addrs[2]}
+		b.Add(3)
 		cfg = b.config(3)
 		cfg.TLS, cfg.Join = third, members
 		joined, err := flotilla.Open(ctx, cfg)

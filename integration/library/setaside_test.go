@@ -27,7 +27,7 @@ import (
 // wantFolders checks that node 3 has set its data aside for these reasons, and for no others.
 func (c *testCluster) wantFolders(want ...aside.Reason) []aside.Folder {
 	c.t.Helper()
-	folders, err := aside.List(c.dirOf(3))
+	folders, err := aside.List(c.DirOf(3))
 	check(c.t, err)
 	var got []aside.Reason
 	for _, f := range folders {
@@ -53,13 +53,13 @@ func wantCommandIn(t *testing.T, dir string, group flotilla.GroupID) {
 }
 
 func joining(c *testCluster) func(*flotilla.Config) {
-	return func(cfg *flotilla.Config) { cfg.InitialCluster, cfg.Join = nil, []string{c.addrs[1], c.addrs[2]} }
+	return func(cfg *flotilla.Config) { cfg.InitialCluster, cfg.Join = nil, []string{c.Addrs[1], c.Addrs[2]} }
 }
 
 func TestNodeThatStartsEmptyKeepsItsData(t *testing.T) {
-	supersede := func(c *testCluster, view *catalog.View) { check(c.t, bootstrap.MarkSuperseded(c.dirOf(3), view)) }
+	supersede := func(c *testCluster, view *catalog.View) { check(c.t, bootstrap.MarkSuperseded(c.DirOf(3), view)) }
 	damageCatalog := func(c *testCluster) {
-		check(c.t, os.WriteFile(filepath.Join(c.dirOf(3), "catalog.db"), bytes.Repeat([]byte("x"), 1<<15), 0o600))
+		check(c.t, os.WriteFile(filepath.Join(c.DirOf(3), "catalog.db"), bytes.Repeat([]byte("x"), 1<<15), 0o600))
 	}
 	cases := []struct {
 		name   string
@@ -68,18 +68,18 @@ func TestNodeThatStartsEmptyKeepsItsData(t *testing.T) {
 	}{
 		{"superseded", aside.Superseded, supersede},
 		{"the log is on another volume", aside.Superseded, func(c *testCluster, view *catalog.View) {
-			log, volume := filepath.Join(c.dirOf(3), "log"), c.dirOf(3)+"-log"
+			log, volume := filepath.Join(c.DirOf(3), "log"), c.DirOf(3)+"-log"
 			check(c.t, errors.Join(os.Rename(log, volume), os.Symlink(volume, log)))
 			supersede(c, view)
 		}},
 		{"a crash has left it half moved", aside.Unknown, func(c *testCluster, view *catalog.View) {
-			folder := filepath.Join(c.dirOf(3), aside.Dir, "1.moving")
+			folder := filepath.Join(c.DirOf(3), aside.Dir, "1.moving")
 			check(c.t, os.MkdirAll(folder, 0o700))
-			check(c.t, os.Rename(filepath.Join(c.dirOf(3), "log"), filepath.Join(folder, "log")))
+			check(c.t, os.Rename(filepath.Join(c.DirOf(3), "log"), filepath.Join(folder, "log")))
 			supersede(c, view)
 		}},
 		{"the catalog is lost", aside.NoCatalog, func(c *testCluster, _ *catalog.View) {
-			check(c.t, os.Remove(filepath.Join(c.dirOf(3), "catalog.db")))
+			check(c.t, os.Remove(filepath.Join(c.DirOf(3), "catalog.db")))
 			c.change = joining(c)
 		}},
 		{"told to, with members to join", aside.Requested, func(c *testCluster, _ *catalog.View) {
@@ -90,7 +90,7 @@ func TestNodeThatStartsEmptyKeepsItsData(t *testing.T) {
 			}
 		}},
 		{"told to, with members to join beside the first list", aside.Requested, func(c *testCluster, _ *catalog.View) {
-			c.change = func(cfg *flotilla.Config) { cfg.StartEmpty, cfg.Join = "monday", []string{c.addrs[1]} }
+			c.change = func(cfg *flotilla.Config) { cfg.StartEmpty, cfg.Join = "monday", []string{c.Addrs[1]} }
 		}},
 		{"told to, with the first list", aside.Requested, func(c *testCluster, _ *catalog.View) {
 			c.change = func(cfg *flotilla.Config) { cfg.StartEmpty = "monday" }
@@ -130,14 +130,14 @@ func TestDirectoryWithoutDataGetsNoFolder(t *testing.T) {
 			for _, wipes := range []bool{true, false} {
 				c.close(3)
 				if wipes {
-					check(t, os.RemoveAll(c.dirOf(3)))
+					check(t, os.RemoveAll(c.DirOf(3)))
 				}
 				time.Sleep(2 * time.Second)
 				c.open(3)
 				c.awaitReady(3)
 				sum(t, c.hosts[3], 1)
 			}
-			if _, err := os.Stat(filepath.Join(c.dirOf(3), aside.Dir)); !errors.Is(err, os.ErrNotExist) {
+			if _, err := os.Stat(filepath.Join(c.DirOf(3), aside.Dir)); !errors.Is(err, os.ErrNotExist) {
 				t.Fatalf("a wiped disk has %s: %v", aside.Dir, err)
 			}
 		}
@@ -148,7 +148,7 @@ func TestStartEmptyMovesNothingThatItCannotReplace(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()
 		second := flotilla.Config{
-			Dir: c.dirOf(3), NodeID: 3, Join: []string{c.addrs[1]}, StartEmpty: "monday",
+			Dir: c.DirOf(3), NodeID: 3, Join: []string{c.Addrs[1]}, StartEmpty: "monday",
 			NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return &counter{} },
 		}
 		if _, err := flotilla.Open(t.Context(), second); !errors.Is(err, catalog.ErrInUse) {
@@ -161,7 +161,7 @@ func TestStartEmptyMovesNothingThatItCannotReplace(t *testing.T) {
 			t.Errorf("without a way to join: %v", err)
 		}
 
-		second.NodeID, second.Join = 2, []string{c.addrs[1]}
+		second.NodeID, second.Join = 2, []string{c.Addrs[1]}
 		if _, err := flotilla.Open(t.Context(), second); !errors.As(err, new(*flotilla.UnsafeError)) {
 			t.Errorf("on the volume of another node: %v", err)
 		}
@@ -176,13 +176,13 @@ func TestStartEmptySparesAVolumeWithAPeersCertificate(t *testing.T) {
 		c.openAll()
 		add(t, c.hosts[3], 1, 5)
 		c.closeAll()
-		bundle, err := c.ca.IssueNode("test", 3, nil, pki.NodeValidity)
+		bundle, err := c.CA.IssueNode("test", 3, nil, pki.NodeValidity)
 		check(t, err)
-		check(t, bundle.WriteDir(filepath.Join(c.dirOf(3), "tls")))
-		check(t, os.WriteFile(filepath.Join(c.dirOf(3), "catalog.db"), bytes.Repeat([]byte("x"), 1<<15), 0o600))
+		check(t, bundle.WriteDir(filepath.Join(c.DirOf(3), "tls")))
+		check(t, os.WriteFile(filepath.Join(c.DirOf(3), "catalog.db"), bytes.Repeat([]byte("x"), 1<<15), 0o600))
 
 		cfg := c.config(2)
-		cfg.Dir, cfg.TLS, cfg.StartEmpty = c.dirOf(3), nil, "monday"
+		cfg.Dir, cfg.TLS, cfg.StartEmpty = c.DirOf(3), nil, "monday"
 		_, err = flotilla.Open(t.Context(), cfg)
 		if err == nil || !strings.Contains(err.Error(), pki.NodeName("test", 3).String()) {
 			t.Errorf("node 2 opens the volume of node 3 with %v", err)
@@ -202,7 +202,7 @@ func TestAFolderOfAWaitingNodeCanBeMovedBack(t *testing.T) {
 
 		var log bytes.Buffer
 		cfg := c.config(3)
-		cfg.StartEmpty, cfg.Join = "monday", []string{c.addrs[1]}
+		cfg.StartEmpty, cfg.Join = "monday", []string{c.Addrs[1]}
 		cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
@@ -210,7 +210,7 @@ func TestAFolderOfAWaitingNodeCanBeMovedBack(t *testing.T) {
 			t.Fatalf("the node should wait, and warn of the flag: %v\n%s", err, &log)
 		}
 
-		dir, unused := c.dirOf(3), t.TempDir()
+		dir, unused := c.DirOf(3), t.TempDir()
 		for part := range strings.FieldsSeq("log keyspaces snap recv diverged machines restores checks gone " +
 			"given-up split starts superseded catalog.db") {
 			if err := os.Rename(filepath.Join(dir, part), filepath.Join(unused, part)); !errors.Is(err, os.ErrNotExist) {
@@ -252,7 +252,7 @@ func TestMachineOnDiskIsCopiedAcrossARejoin(t *testing.T) {
 
 					own.sum, own.applied = 999, 500 // writes that only this machine has
 					if why == aside.Superseded {
-						check(t, bootstrap.MarkSuperseded(c.dirOf(3), view))
+						check(t, bootstrap.MarkSuperseded(c.DirOf(3), view))
 					} else {
 						c.change = func(cfg *flotilla.Config) {
 							withMachine(3, 1, m)(cfg)
@@ -269,7 +269,7 @@ func TestMachineOnDiskIsCopiedAcrossARejoin(t *testing.T) {
 						if _, err := flotilla.Open(ctx, c.config(3)); err == nil {
 							t.Fatal("the node has joined without its peers")
 						}
-						check(t, aside.Discard(c.dirOf(3), 1))
+						check(t, aside.Discard(c.DirOf(3), 1))
 						c.open(1)
 						c.open(2)
 					}
@@ -278,7 +278,7 @@ func TestMachineOnDiskIsCopiedAcrossARejoin(t *testing.T) {
 					sum(t, c.hosts[3], 1)
 					c.close(3)
 
-					copies, _ := filepath.Glob(filepath.Join(c.dirOf(3), "machines", "found-*"))
+					copies, _ := filepath.Glob(filepath.Join(c.DirOf(3), "machines", "found-*"))
 					copied := slices.ContainsFunc(copies, func(path string) bool {
 						data, err := os.ReadFile(path)
 						var kept persistentCounter
@@ -299,7 +299,7 @@ func TestWritesOfAnUndecidedNodeAreSetAside(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()
 		c.closeAll()
-		check(t, os.RemoveAll(c.dirOf(3)))
+		check(t, os.RemoveAll(c.DirOf(3)))
 		c.open(3)
 		c.close(3)
 		c.plantUndecidedWrite(3)
@@ -318,7 +318,7 @@ func TestWritesOfAnUndecidedNodeAreSetAside(t *testing.T) {
 // plantUndecidedWrite puts a command into the log of group 1 at a stopped node. Up to version 0.7,
 // a group's only voter took such a write while its node was undecided.
 func (c *testCluster) plantUndecidedWrite(id flotilla.NodeID) {
-	log, err := logstore.Open(logstore.Options{Dir: filepath.Join(c.dirOf(id), "log")})
+	log, err := logstore.Open(logstore.Options{Dir: filepath.Join(c.DirOf(id), "log")})
 	check(c.t, err)
 	check(c.t, errors.Join(log.Commit([]wire.LogUpdate{{
 		Group:        1,

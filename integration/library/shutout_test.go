@@ -19,18 +19,12 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-func (c *testCluster) kill(id flotilla.NodeID) {
-	c.t.Helper()
-	check(c.t, c.hosts[id].Kill())
-	delete(c.hosts, id)
-}
-
 // shutOutAtNode1 restarts node 1 as the first step of a recovery leaves it.
 func (c *testCluster) shutOutAtNode1(gone ...flotilla.NodeID) {
 	c.t.Helper()
 	generation := c.hosts[1].View().Identity.Generation
-	c.kill(1)
-	check(c.t, recovery.StoreGone(c.dirOf(1), generation, gone))
+	c.Kill(1)
+	check(c.t, recovery.StoreGone(c.DirOf(1), generation, gone))
 	c.open(1)
 }
 
@@ -93,18 +87,18 @@ func TestNodesThatWereShutOutAcknowledgeNothing(t *testing.T) {
 			simulated(t, 3, func(t *testing.T, c *testCluster) {
 				c.change = func(cfg *flotilla.Config) { cfg.Replication, cfg.Groups = tc.replication, 3 }
 				c.openAll()
-				c.kill(2)
-				c.kill(3)
+				c.Kill(2)
+				c.Kill(3)
 				c.shutOutAtNode1(2, 3)
-				c.sim.CutOneWay(c.addrs[1], c.addrs[2]) // the survivor's first answer is lost
+				c.Net.CutOneWay(c.Addrs[1], c.Addrs[2]) // the survivor's first answer is lost
 				if tc.unreachable != 0 {
-					c.sim.Cut(c.addrs[1], c.addrs[tc.unreachable])
+					c.Cut(1, tc.unreachable)
 				}
 
 				time.AfterFunc(50*time.Millisecond, func() {
-					c.sim.Heal()
+					c.Net.Heal()
 					if tc.unreachable != 0 {
-						c.sim.Cut(c.addrs[1], c.addrs[tc.unreachable])
+						c.Cut(1, tc.unreachable)
 					}
 				})
 				c.open(2)
@@ -143,13 +137,13 @@ func TestNodeThatWasShutOutForwardsNoWrite(t *testing.T) {
 				c.change = oneVoterEach
 				c.openAll()
 				group := c.groupOnlyAt(2)
-				c.kill(3)
-				c.sim.Cut(c.addrs[1], c.addrs[2])
-				c.sim.Cut(c.addrs[1], c.addrs[3])
+				c.Kill(3)
+				c.Cut(1, 2)
+				c.Cut(1, 3)
 				c.shutOutAtNode1(gone...)
 				time.AfterFunc(50*time.Millisecond, func() { // the survivor answers in time
-					c.sim.Heal()
-					c.sim.Cut(c.addrs[1], c.addrs[2])
+					c.Net.Heal()
+					c.Cut(1, 2)
 				})
 
 				g := c.open(3).Group(group)
@@ -178,14 +172,14 @@ func TestPausedNodeThatWasShutOutForwardsNoWrite(t *testing.T) {
 		c.change = oneVoterEach
 		c.openAll()
 		group := c.groupOnlyAt(2)
-		c.sim.Cut(c.addrs[1], c.addrs[2])
-		c.sim.Cut(c.addrs[1], c.addrs[3])
+		c.Cut(1, 2)
+		c.Cut(1, 3)
 		c.shutOutAtNode1(2, 3)
 		time.Sleep(3 * time.Second)
 		add(t, c.hosts[3], group, 1) // it cannot know better
 
-		c.sim.Heal()
-		c.sim.Cut(c.addrs[1], c.addrs[2])
+		c.Net.Heal()
+		c.Cut(1, 2)
 		c.probes[3].Paused()
 		if _, err := c.hosts[3].Group(group).Propose(testenv.Context(t, 5*time.Second), []byte("1")); err == nil {
 			t.Error("the node has acknowledged a write")
@@ -200,7 +194,7 @@ func TestForwardedWritesWaitWhileAMemberAsks(t *testing.T) {
 		c.change = oneVoterEach
 		c.openAll()
 		group := c.groupOnlyAt(2)
-		c.kill(1)
+		c.Kill(1)
 		c.close(3)
 		g := c.open(3).Group(group)
 		time.Sleep(40 * time.Millisecond) // node 2 is connected by now
@@ -228,10 +222,10 @@ func TestForwardedWritesWaitWhileAMemberAsks(t *testing.T) {
 func TestClosingNodePassesItsRefusalOn(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()
-		c.kill(2)
-		c.kill(3)
+		c.Kill(2)
+		c.Kill(3)
 		c.shutOutAtNode1(2, 3)
-		c.sim.Cut(c.addrs[1], c.addrs[3])
+		c.Cut(1, 3)
 		first := c.open(2)
 		<-first.Failed()
 		var closing sync.WaitGroup
@@ -249,12 +243,12 @@ func TestNodesThatReturnWithoutARestartStop(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			simulated(t, 3, func(t *testing.T, c *testCluster) {
 				c.openAll()
-				c.sim.Cut(c.addrs[1], c.addrs[2])
-				c.sim.Cut(c.addrs[1], c.addrs[3])
+				c.Cut(1, 2)
+				c.Cut(1, 3)
 				c.shutOutAtNode1(2, 3)
 				time.Sleep(3 * time.Second)
 				add(t, c.hosts[2], 1, 1) // they cannot know better
-				c.sim.Heal()
+				c.Net.Heal()
 				if paused {
 					c.probes[2].Paused()
 					c.probes[3].Paused()
@@ -271,7 +265,7 @@ func TestNodesThatReturnWithoutARestartStop(t *testing.T) {
 func TestMembersGoOnAfterAPause(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()
-		c.kill(1)
+		c.Kill(1)
 		time.Sleep(3 * time.Second)
 		c.probes[2].Paused()
 		if c.hosts[2].Serving() {
@@ -291,16 +285,16 @@ func TestNodesThatWereRemovedTogetherStayOut(t *testing.T) {
 	simulated(t, 5, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) { cfg.Groups = 5 }
 		c.openAll()
-		c.kill(4)
-		c.kill(5)
+		c.Kill(4)
+		c.Kill(5)
 		time.Sleep(3 * time.Second)
 		for _, id := range []flotilla.NodeID{4, 5} {
 			check(t, c.hosts[1].Admin().RemoveNode(testenv.Context(t, time.Minute), id, flotilla.Force))
 		}
 		time.Sleep(time.Second)
-		c.kill(3)
-		c.sim.Cut(c.addrs[5], c.addrs[1])
-		c.sim.Cut(c.addrs[5], c.addrs[2])
+		c.Kill(3)
+		c.Cut(5, 1)
+		c.Cut(5, 2)
 		c.open(4)
 		c.open(5)
 		c.wantNoWrites(4, 5)
@@ -329,12 +323,10 @@ func TestAskingDelaysAStartOnlyForASilentPeer(t *testing.T) {
 				t.Errorf("Open has waited for %v", time.Since(began))
 			}
 			// An ordinary write would also wait for group 0, which may need an election.
-			for time.Since(began) < time.Minute {
-				if _, err := inside.Unheld(c.hosts[3].Group(own)).Propose(t.Context(), []byte("1")); err == nil {
-					break
-				}
-				backOff(t.Context())
-			}
+			often.For(time.Minute).Wait(t.Context(), func() bool {
+				_, err := inside.Unheld(c.hosts[3].Group(own)).Propose(t.Context(), []byte("1"))
+				return err == nil
+			})
 			return time.Since(began)
 		}
 		const timeout, heartbeat = 500 * time.Millisecond, 50 * time.Millisecond
@@ -342,7 +334,7 @@ func TestAskingDelaysAStartOnlyForASilentPeer(t *testing.T) {
 			t.Errorf("the first write took %v although all peers answer", took)
 		}
 
-		c.kill(1)
+		c.Kill(1)
 		// Leave room for the next tick and for the pause between two tries of the write.
 		if took := restart(); took < timeout || took > timeout+2*heartbeat {
 			t.Errorf("the first write took %v beside a dead peer, want an election timeout", took)
@@ -359,9 +351,9 @@ func TestRemovingTheMarkerLetsOldNodesServe(t *testing.T) {
 		c.shutOutAtNode1(2, 3)
 		time.Sleep(3 * time.Second)
 		c.close(1)
-		c.wantOutForGood("remove "+c.dir, 2, 3)
+		c.wantOutForGood("remove "+c.Dir, 2, 3)
 		for _, id := range []flotilla.NodeID{2, 3} {
-			check(t, os.Remove(filepath.Join(c.dirOf(id), "split")))
+			check(t, os.Remove(filepath.Join(c.DirOf(id), "split")))
 			c.open(id)
 		}
 		if got := sum(t, c.hosts[2], 1); got != 5 {
@@ -381,7 +373,7 @@ func TestCloseWhileANodeAsksAnswersEveryCaller(t *testing.T) {
 				}
 				c.openAll()
 				elsewhere, own := c.groupOnlyAt(2), c.groupOnlyAt(3)
-				c.kill(1)
+				c.Kill(1)
 				c.close(3)
 				h := c.open(3)
 				time.Sleep(40 * time.Millisecond) // node 2 is connected by now
@@ -410,7 +402,7 @@ func TestCloseWhileANodeAsksAnswersEveryCaller(t *testing.T) {
 				}
 				time.Sleep(50 * time.Millisecond) // the calls begin to wait
 				if how == "kill" {
-					c.kill(3)
+					c.Kill(3)
 				} else {
 					c.close(3)
 				}

@@ -227,7 +227,7 @@ func TestOlderSnapshotFile(t *testing.T) {
 					}
 					_, err := c.probes[1].MakeSnapshot(t.Context(), 1)
 					check(t, err)
-					names, err := filepath.Glob(filepath.Join(c.dirOf(1), "snap", "1", "*.snap"))
+					names, err := filepath.Glob(filepath.Join(c.DirOf(1), "snap", "1", "*.snap"))
 					check(t, err)
 					return names
 				}

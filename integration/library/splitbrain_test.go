@@ -22,14 +22,14 @@ func withLostBootstrapNode(t *testing.T, name string, wait time.Duration, f func
 				cfg.InitialCluster, cfg.FoundingWait, cfg.SnapshotThreshold = nil, wait, 64<<10
 				cfg.Bootstrap = cfg.NodeID == 1
 				if !cfg.Bootstrap {
-					cfg.Join = []string{c.addrs[1]}
+					cfg.Join = []string{c.Addrs[1]}
 				}
 			}
 			for id := range flotilla.NodeID(3) {
 				c.awaitReady(c.open(id + 1).NodeID())
 			}
 			check(t, c.hosts[1].Kill())
-			check(t, os.RemoveAll(c.dirOf(1)))
+			check(t, os.RemoveAll(c.DirOf(1)))
 			f(t, c)
 		})
 	})
@@ -79,7 +79,7 @@ func TestSecondBootstrap(t *testing.T) {
 		c.closeAll()
 		_, err := flotilla.Open(t.Context(), c.config(1))
 		wantSplitBrain(t, err)
-		check(t, os.Remove(filepath.Join(c.dirOf(1), "split")))
+		check(t, os.Remove(filepath.Join(c.DirOf(1), "split")))
 		if got := sum(t, c.open(1), 1); got != 7 {
 			t.Errorf("sum %d, want 7", got)
 		}

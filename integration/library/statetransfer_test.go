@@ -19,6 +19,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/inside"
+	"flotilla/internal/testutil/poll"
 	"flotilla/raft/multiraft"
 	"flotilla/snapshotstream"
 )
@@ -70,14 +71,14 @@ func (k *largeKeyspace) leaveBehind(id flotilla.NodeID) {
 }
 
 func (k *largeKeyspace) snapshotFiles(id flotilla.NodeID) []string {
-	files, _ := filepath.Glob(filepath.Join(k.dirOf(id), "snap", k.id.String(), "*.snap"))
+	files, _ := filepath.Glob(filepath.Join(k.DirOf(id), "snap", k.id.String(), "*.snap"))
 	return files
 }
 
 // hasOneReplica reports whether the keyspace has one member, and no other node has its file.
 func (k *largeKeyspace) hasOneReplica() bool {
 	g, _ := k.hosts[1].View().FindGroup(k.id)
-	files, _ := filepath.Glob(filepath.Join(filepath.Dir(k.dirOf(1)), "*", flotilla.KeyspaceDir, "*.tree"))
+	files, _ := filepath.Glob(filepath.Join(filepath.Dir(k.DirOf(1)), "*", flotilla.KeyspaceDir, "*.tree"))
 	return len(g.Members.Members()) == 1 && len(files) == 1
 }
 
@@ -85,7 +86,7 @@ func (k *largeKeyspace) hasOneReplica() bool {
 func (k *largeKeyspace) restartWithoutFile(ids ...flotilla.NodeID) {
 	for _, id := range ids {
 		k.stops[id]()
-		check(k.t, os.Remove(filepath.Join(k.dirOf(id), flotilla.KeyspaceDir, k.id.String()+".tree")))
+		check(k.t, os.Remove(filepath.Join(k.DirOf(id), flotilla.KeyspaceDir, k.id.String()+".tree")))
 	}
 	for _, id := range ids {
 		k.start(id)
@@ -253,22 +254,20 @@ func TestFewerVotersLoseNoKeyToOneCorruptFile(t *testing.T) {
 			withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 				k.awaitAllKeys(1, 2, 3)
 				k.stops[corrupted]()
-				corruptValue(t, filepath.Join(k.dirOf(corrupted), flotilla.KeyspaceDir, k.id.String()+".tree"))
+				corruptValue(t, filepath.Join(k.DirOf(corrupted), flotilla.KeyspaceDir, k.id.String()+".tree"))
 				k.start(corrupted)
 				// of fake time, until the restarted node is back in its groups
 				time.Sleep(10 * time.Second)
 				check(t, k.hosts[1].Admin().TransferLeader(t.Context(), k.id, stays))
 				check(t, inside.Admin(k.hosts[1]).SetKeyspace(t.Context(), "a", "replication", "1"))
 				// until the other replicas are gone, so that none can repair the last one
-				for began := time.Now(); !k.hasOneReplica() && time.Since(began) < 5*time.Minute; {
-					time.Sleep(time.Second)
-				}
+				poll.Every(time.Second).For(5*time.Minute).Wait(t.Context(), k.hasOneReplica)
 				g, _ := k.hosts[1].View().FindGroup(k.id)
 				got, err := k.hosts[g.Members.Voters[0]].Group(k.id).QueryStale(
 					t.Context(), etcdRequest(mvccwire.OpRange, "k", "l"),
 				)
 				if n := bytes.Count(got, []byte("value ")); n != k.keys {
-					left, _ := filepath.Glob(filepath.Join(filepath.Dir(k.dirOf(1)), "*", flotilla.KeyspaceDir, "*"))
+					left, _ := filepath.Glob(filepath.Join(filepath.Dir(k.DirOf(1)), "*", flotilla.KeyspaceDir, "*"))
 					t.Errorf("voters %v have %d of %d keys: %v; the files that are left: %v",
 						g.Members.Voters, n, k.keys, err, left)
 				}
@@ -608,7 +607,7 @@ func TestNodesThatCannotStoreAFetchedStateStayReady(t *testing.T) {
 		}
 		k.restartWithoutFile(1, 2)
 		for id := flotilla.NodeID(1); id <= 2; id++ {
-			recv := filepath.Join(k.dirOf(id), "recv")
+			recv := filepath.Join(k.DirOf(id), "recv")
 			check(t, errors.Join(os.RemoveAll(recv), os.WriteFile(recv, nil, 0o600)))
 		}
 

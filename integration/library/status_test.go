@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -23,11 +22,11 @@ import (
 // rejoinEmpty gives node id an empty disk and has it join again.
 func (c *testCluster) rejoinEmpty(id flotilla.NodeID) {
 	c.close(id)
-	check(c.t, os.RemoveAll(filepath.Join(c.dir, fmt.Sprintf("node-%d", id))))
+	check(c.t, os.RemoveAll(c.DirOf(id)))
 	sleepFor(c.t, time.Second)
 	c.change = func(cfg *flotilla.Config) {
 		cfg.InitialCluster = nil
-		cfg.Join = []string{c.addrs[id%3+1], c.addrs[(id+1)%3+1]}
+		cfg.Join = []string{c.Addrs[id%3+1], c.Addrs[(id+1)%3+1]}
 	}
 	c.open(id)
 	c.change = func(cfg *flotilla.Config) { cfg.InitialCluster = nil }
@@ -117,7 +116,7 @@ func TestNotReadyWhileAGroupCannotRebuild(t *testing.T) {
 
 func TestExpiryIsLogged(t *testing.T) {
 	simulated(t, 1, func(t *testing.T, c *testCluster) {
-		bundle, err := c.ca.IssueNode("test", 1, nil, 70*time.Second)
+		bundle, err := c.CA.IssueNode("test", 1, nil, 70*time.Second)
 		check(t, err)
 		credentials, err := bundle.Credentials()
 		check(t, err)

@@ -22,7 +22,7 @@ func TestLargeCommandCrossesAThinPath(t *testing.T) {
 				if crossings == 1 {
 					sender = follower
 				}
-				c.sim.Limit(sender.Addr(), rate)
+				c.Net.Limit(sender.Addr(), rate)
 				ctx, cancel := context.WithTimeout(t.Context(), crossings*size/rate*time.Second*3/2)
 				defer cancel()
 				_, err := sender.Group(1).Propose(ctx, one)

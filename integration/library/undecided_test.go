@@ -79,8 +79,8 @@ func TestWipedFirstNodeServesNothingByDefault(t *testing.T) {
 
 	withLostBootstrapNode(t, "with a new CA", 0, func(t *testing.T, c *testCluster) {
 		cfg := c.config(1)
-		cfg.TLS, cfg.CADir = nil, filepath.Join(c.dirOf(1), "ca")
-		check(t, os.MkdirAll(c.dirOf(1), 0o700))
+		cfg.TLS, cfg.CADir = nil, filepath.Join(c.DirOf(1), "ca")
+		check(t, os.MkdirAll(c.DirOf(1), 0o700))
 		h, err := flotilla.Open(t.Context(), cfg)
 		check(t, err)
 		c.hosts[1] = h

@@ -31,7 +31,7 @@ func TestEarlyJoinerLeavesANewClusterAtTheTopLevel(t *testing.T) {
 			c.change = func(cfg *flotilla.Config) {
 				cfg.InitialCluster, cfg.FoundingWait, cfg.Bootstrap = nil, -1, cfg.NodeID == 1
 				if !cfg.Bootstrap {
-					cfg.Join = []string{c.addrs[1]}
+					cfg.Join = []string{c.Addrs[1]}
 				}
 			}
 			founder := c.open(1)

@@ -24,7 +24,7 @@ func (c *testCluster) wipe(id flotilla.NodeID) {
 	c.t.Helper()
 	time.Sleep(2 * time.Second) // its peers store its generation
 	c.close(id)
-	check(c.t, os.RemoveAll(c.dirOf(id)))
+	check(c.t, os.RemoveAll(c.DirOf(id)))
 }
 
 // The wiped node is started before its peers, so it learns of its past long after Open. Until the
@@ -76,7 +76,7 @@ func TestWipedFounderReturnsAfterARotationOfTheCA(t *testing.T) {
 		c.wipe(3)
 		c.closeAll()
 		var err error
-		c.ca, err = pki.CreateCA("test")
+		c.CA, err = pki.CreateCA("test")
 		check(t, err)
 		c.open(1)
 		c.open(2)
@@ -95,7 +95,7 @@ func TestWipedFounderReturnsAfterARotationOfTheCA(t *testing.T) {
 		c.close(3)
 		c.change = func(cfg *flotilla.Config) {
 			cfg.InitialCluster = nil
-			cfg.Join = []string{c.addrs[1], c.addrs[2]}
+			cfg.Join = []string{c.Addrs[1], c.Addrs[2]}
 		}
 		c.reopenWiped(3)
 		if got := sum(t, c.hosts[3], 1); got != 5 {
@@ -158,7 +158,7 @@ func TestWipedNodeOpensNoFileTwice(t *testing.T) {
 		c.reopenWiped(3)
 		sum(t, c.hosts[3], 1)
 		c.close(3)
-		copies, _ := filepath.Glob(filepath.Join(c.dirOf(3), "machines", "found-*"))
+		copies, _ := filepath.Glob(filepath.Join(c.DirOf(3), "machines", "found-*"))
 		if file.sum != 5 || len(copies) == 0 {
 			t.Errorf("the sum is %d, want 5; the copies of the earlier state are %v", file.sum, copies)
 		}

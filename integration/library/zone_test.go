@@ -40,8 +40,7 @@ func TestZonesSurviveAndDeadNodesAreReplaced(t *testing.T) {
 
 		before := c.hosts[1].View()
 		for _, id := range []flotilla.NodeID{3, 4} {
-			check(t, c.hosts[id].Kill())
-			delete(c.hosts, id)
+			c.Kill(id)
 		}
 
 		sleepFor(t, 3*time.Second)

@@ -33,11 +33,10 @@ func TestDeadVoterIsReplacedOnceItsLeaderReachesGroup0(t *testing.T) {
 		c.makeMetaLeader(metaLeader, placed.Voters...)
 		check(t, c.hosts[metaLeader].Admin().Set(t.Context(), "replace-after", "5s"))
 		kill := func(id flotilla.NodeID) {
-			check(t, c.hosts[id].Kill())
-			delete(c.hosts, id)
+			c.Kill(id)
 		}
 
-		c.sim.Cut(c.addrs[leader], c.addrs[metaLeader])
+		c.Cut(leader, metaLeader)
 		kill(dead)
 		sleepFor(t, 15*time.Second)
 		planned, _ := c.hosts[metaLeader].View().FindGroup(1)
@@ -48,7 +47,7 @@ func TestDeadVoterIsReplacedOnceItsLeaderReachesGroup0(t *testing.T) {
 		}
 		add(t, c.hosts[leader], 1, 1)
 
-		c.sim.Heal()
+		c.Net.Heal()
 		eventually(t, "the dead voter is replaced", func() bool {
 			g, _ := c.hosts[metaLeader].View().FindGroup(1)
 			return g.Settled() && len(g.Voters) == 3 && !slices.Contains(g.Voters, dead)

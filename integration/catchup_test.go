@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"flotilla/internal/testutil/poll"
 	"flotilla/internal/util/latency"
 )
 
@@ -62,20 +63,15 @@ func TestCatchUpBySnapshot(t *testing.T) {
 	began = time.Now()
 	arrived := time.Duration(0)
 	timeout := waitTimeout * time.Duration(1+*stateMiB/100)
-	for deadline := time.Now().Add(timeout); ; {
-		if time.Now().After(deadline) {
-			t.Fatalf("no snapshot was installed in %v", timeout)
-		}
+	poll.Every(20*time.Millisecond).For(timeout).Until(t, "a snapshot is installed", func() bool {
 		sender.add(c.rss(t, leader) - leaderRSS)
 		if staged, _ := filepath.Glob(part); len(staged) > 0 {
 			receiver.add(c.rss(t, victim))
 			arrived = time.Since(began)
 		}
-		if n, err := c.Metric(victim, "flotilla_snapshot_installed_total"); err == nil && n >= 1 {
-			break
-		}
-		time.Sleep(20 * time.Millisecond)
-	}
+		n, err := c.Metric(victim, "flotilla_snapshot_installed_total")
+		return err == nil && n >= 1
+	})
 
 	during := load.take()
 	t.Logf("transfer of %v, installed after %v",

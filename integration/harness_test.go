@@ -10,6 +10,7 @@ import (
 
 	"flotilla/client"
 	"flotilla/integration/internal/testbed"
+	"flotilla/internal/testutil/poll"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
@@ -115,7 +116,7 @@ func (c *testCluster) eventually(t *testing.T, what string, check func() error) 
 // poll is eventually with a given interval.
 func (c *testCluster) poll(t *testing.T, what string, interval time.Duration, check func() error) {
 	t.Helper()
-	err := testbed.Retry(t.Context(), waitTimeout, interval, func(context.Context) error { return check() })
+	err := poll.Every(interval).For(waitTimeout).Retry(t.Context(), func(context.Context) error { return check() })
 	if err != nil {
 		t.Fatalf("%s: not within %v: %v", what, waitTimeout, err)
 	}

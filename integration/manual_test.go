@@ -3,6 +3,7 @@
 package integration
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -12,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"flotilla/internal/testutil/poll"
 	"flotilla/internal/testutil/testenv"
 )
 
@@ -196,16 +198,16 @@ func (r *pageRunner) runStep(b block, s step) {
 }
 
 func (r *pageRunner) await(s step, output func() (string, error)) {
-	start := time.Now()
-	for {
-		out, err := output()
-		if outputMatches(out, s.want) && (err == nil || s.want != "") {
-			return
-		}
-		if time.Since(start) > waitTimeout {
-			r.t.Fatal(s.mismatch(out, err))
-		}
-		time.Sleep(100*time.Millisecond + time.Since(start)/4) // each try may start a process
+	var out string
+	var err error
+	// Each try may start a process.
+	schedule := poll.Every(100*time.Millisecond).Backoff(0.25, waitTimeout).For(waitTimeout)
+	matches := schedule.Wait(context.Background(), func() bool {
+		out, err = output()
+		return outputMatches(out, s.want) && (err == nil || s.want != "")
+	})
+	if !matches {
+		r.t.Fatal(s.mismatch(out, err))
 	}
 }
 

@@ -25,6 +25,7 @@ import (
 	"flotilla/client"
 	"flotilla/integration/internal/testbed"
 	"flotilla/internal/testutil/agetest"
+	"flotilla/internal/testutil/poll"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 )
@@ -199,7 +200,7 @@ func (l *loss) admin(args ...string) {
 func (l *loss) await(what string, check func(context.Context) error) {
 	l.t.Helper()
 	timeout := min(stageTimeout, 2*waitTimeout+time.Duration(len(l.tenants)+l.tenants[0].mebibytes)*time.Second/2)
-	if err := testbed.Retry(l.t.Context(), timeout, 500*time.Millisecond, check); err != nil {
+	if err := poll.Every(500*time.Millisecond).For(timeout).Retry(l.t.Context(), check); err != nil {
 		l.t.Fatalf("%s: not within %v: %v", what, timeout, err)
 	}
 }
@@ -320,7 +321,7 @@ func (l *loss) restart(nodes ...int) {
 func (l *loss) awaitWrites(tenants []*witness) error {
 	return inParallel(-1, len(tenants), func(i int) error {
 		var fell error
-		err := testbed.Retry(l.t.Context(), 3*waitTimeout, 500*time.Millisecond, func(ctx context.Context) error {
+		err := poll.Every(500*time.Millisecond).For(3*waitTimeout).Retry(l.t.Context(), func(ctx context.Context) error {
 			err := tenants[i].writeOnce(ctx)
 			if errors.Is(err, errRevisionFell) {
 				fell, err = err, nil
@@ -429,7 +430,7 @@ func (l *loss) verify(tenants []*witness) {
 		return errors.Join(
 			w.write(ctx),
 			w.verify(ctx),
-			testbed.Retry(ctx, waitTimeout, 500*time.Millisecond, w.briefLeaseEnded),
+			poll.Every(500*time.Millisecond).For(waitTimeout).Retry(ctx, w.briefLeaseEnded),
 		)
 	})
 }

@@ -23,6 +23,7 @@ import (
 	"flotilla/integration/internal/testbed"
 	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/operator/disaster"
+	"flotilla/internal/testutil/poll"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/backup"
@@ -140,7 +141,7 @@ func startOutage(t *testing.T) *outage {
 // await polls check until it returns nil, and fails the test if that takes longer than bound.
 func (o *outage) await(what string, bound time.Duration, check func(context.Context) error) {
 	o.t.Helper()
-	if err := testbed.Retry(o.t.Context(), bound, 500*time.Millisecond, check); err != nil {
+	if err := poll.Every(500*time.Millisecond).For(bound).Retry(o.t.Context(), check); err != nil {
 		o.t.Fatalf("%s: not within %v: %v", what, bound, err)
 	}
 }

@@ -24,6 +24,7 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"flotilla/integration/internal/testbed"
+	"flotilla/internal/testutil/poll"
 )
 
 const renewalPage = "docs/renewal.md"
@@ -176,7 +177,7 @@ func (r *renewalRunner) renewNow(h holder) (string, error) {
 func (r *renewalRunner) certificate(h holder) *x509.Certificate {
 	var pair tls.Certificate
 	// The daemon writes the file in place, so one try may find a part of it.
-	must(r.t, testbed.Retry(r.t.Context(), waitTimeout, 100*time.Millisecond, func(context.Context) (err error) {
+	must(r.t, poll.Every(100*time.Millisecond).For(waitTimeout).Retry(r.t.Context(), func(context.Context) (err error) {
 		pair, err = r.keyPair(h)
 		return err
 	}))
@@ -222,7 +223,7 @@ func (r *renewalRunner) reloadNodes() {
 // failed renewal.
 func (r *renewalRunner) eventually(what string, try func(context.Context) error) {
 	r.t.Helper()
-	if err := testbed.Retry(r.t.Context(), time.Minute+waitTimeout, 250*time.Millisecond, try); err != nil {
+	if err := poll.Every(250*time.Millisecond).For(time.Minute+waitTimeout).Retry(r.t.Context(), try); err != nil {
 		r.t.Fatalf("%s: %v", what, err)
 	}
 }
@@ -272,7 +273,7 @@ func (c keyspaceClient) Put(ctx context.Context, key string, value []byte, _ *ui
 func (c keyspaceClient) Get(ctx context.Context, key string) (value []byte, revision uint64, found bool, _ error) {
 	var reply *pb.RangeResponse
 	// A connection may end, or a busy machine may hold an election, while the keys are read back.
-	err := testbed.Retry(ctx, waitTimeout, 250*time.Millisecond, func(ctx context.Context) (err error) {
+	err := poll.Every(250*time.Millisecond).For(waitTimeout).Retry(ctx, func(ctx context.Context) (err error) {
 		reply, err = c.kv.Range(ctx, &pb.RangeRequest{Key: []byte(key)})
 		return err
 	})

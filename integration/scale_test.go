@@ -18,6 +18,7 @@ import (
 
 	"flotilla/client"
 	"flotilla/integration/internal/testbed"
+	"flotilla/internal/testutil/poll"
 	"flotilla/raft/wire"
 )
 
@@ -130,20 +131,17 @@ func (f fleet) create() {
 // lists all groups.
 func (f fleet) await(id int, check func(*client.Status) error) client.Status {
 	f.t.Helper()
-	for began := time.Now(); ; time.Sleep(max(250*time.Millisecond, time.Since(began)/20)) {
-		var s client.Status
+	var s client.Status
+	poll.Every(250*time.Millisecond).Backoff(0.05, scaleTimeout).For(scaleTimeout).Must(f.t, func() error {
 		body, err := f.Get(id, "/v1/status?local")
-		if err == nil {
-			must(f.t, json.Unmarshal([]byte(body), &s))
-			err = check(&s)
-			if err == nil {
-				return s
-			}
+		if err != nil {
+			return err
 		}
-		if time.Since(began) > scaleTimeout {
-			f.t.Fatal(err)
-		}
-	}
+		s = client.Status{}
+		must(f.t, json.Unmarshal([]byte(body), &s))
+		return check(&s)
+	})
+	return s
 }
 
 // isBalanced requires that all groups exist, none moves, and those of the answering node have their

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"flotilla/epoch"
+	"flotilla/internal/testutil/poll"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/framing"
 	"flotilla/raft/wire"
@@ -20,12 +21,7 @@ var must = testenv.Must
 func waitFor(t testing.TB, what string, cond func() bool) time.Duration {
 	t.Helper()
 	start := time.Now()
-	for !cond() {
-		if time.Since(start) > 20*time.Second {
-			t.Fatalf("waited 20 s for %s", what)
-		}
-		after(5 * time.Millisecond)
-	}
+	poll.Every(5*time.Millisecond).For(20*time.Second).Until(t, what, cond)
 	return time.Since(start)
 }
 

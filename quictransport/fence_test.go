@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"flotilla/epoch"
+	"flotilla/internal/testutil/poll"
 	"flotilla/raft/wire"
 )
 
@@ -45,10 +46,8 @@ func TestStaleSenderHealsInOneRoundTrip(t *testing.T) {
 // waitEpoch waits a fraction of a millisecond at a time until a fence has observed e.
 func waitEpoch(t testing.TB, h *epoch.Holder, e epoch.Epoch) {
 	t.Helper()
-	for start := time.Now(); h.Observed() < e; after(100 * time.Microsecond) {
-		if time.Since(start) > 5*time.Second {
-			t.Fatalf("epoch %d not observed, still %d", e, h.Observed())
-		}
+	if !poll.Every(100*time.Microsecond).For(5*time.Second).Wait(t.Context(), func() bool { return h.Observed() >= e }) {
+		t.Fatalf("epoch %d not observed, still %d", e, h.Observed())
 	}
 }
 

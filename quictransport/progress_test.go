@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"flotilla/internal/testutil/poll"
 	"flotilla/quictransport/quictest"
 	"flotilla/raft/wire"
 )
@@ -17,11 +18,13 @@ const thinPath = 40_000
 func sendAndWait(t *testing.T, a, b *node, size int, within time.Duration) {
 	t.Helper()
 	mustSend(t, a, 2, wire.LaneAppend, appendOf(1, 2, 7, 1, make([]byte, size)))
-	for began := time.Now(); b.Stats().Append.ReceivedFrames == 0; after(100 * time.Millisecond) {
-		if s := a.Stats(); len(s.Closed) > 0 || time.Since(began) > within {
-			t.Fatalf("nothing has arrived after %v; closed: %v", time.Since(began), s.Closed)
+	poll.Every(100*time.Millisecond).For(within).Until(t, "the value arrives", func() bool {
+		arrived := b.Stats().Append.ReceivedFrames > 0
+		if closed := a.Stats().Closed; !arrived && len(closed) > 0 {
+			t.Fatalf("nothing has arrived; closed: %v", closed)
 		}
-	}
+		return arrived
+	})
 }
 
 func TestLargeValueCrossesAThinPath(t *testing.T) {

@@ -21,6 +21,7 @@ import (
 	"flotilla/integration/etcd/rig/network"
 	"flotilla/integration/internal/testbed"
 	"flotilla/internal/testutil/history"
+	"flotilla/internal/testutil/poll"
 )
 
 // These are the judges of the driver, which is this program. A judge is a named property that the
@@ -545,13 +546,12 @@ func (r *run) eventuallyWithin(
 
 // retry calls try until it succeeds or the limit has passed. A try that is under way at the limit
 // is allowed to finish, so that the error names a real cause and not just a timeout.
-func retry(ctx context.Context, limit time.Duration, try func(context.Context) error) error {
-	for end := time.Now().Add(limit); ; {
+func retry(ctx context.Context, limit time.Duration, try func(context.Context) error) (err error) {
+	poll.Every(200*time.Millisecond).For(limit).Wait(ctx, func() bool {
 		bounded, cancel := context.WithTimeout(ctx, max(limit, 15*time.Second))
-		err := try(bounded)
-		cancel()
-		if err == nil || time.Now().After(end) || !testbed.Sleep(ctx, 200*time.Millisecond) {
-			return err
-		}
-	}
+		defer cancel()
+		err = try(bounded)
+		return err == nil
+	})
+	return err
 }

@@ -11,6 +11,7 @@ import (
 
 	"flotilla"
 	"flotilla/integration/clustertest"
+	"flotilla/internal/testutil/poll"
 	"flotilla/internal/testutil/testenv"
 )
 
@@ -103,9 +104,9 @@ func TestWipedMajorityWaitsUntilItIsGivenUp(t *testing.T) {
 		c.Restart(2)
 		c.Restart(3)
 		c.Restart(3) // a node that waits can be stopped
-		for end := time.Now().Add(time.Minute); len(c.Node(1).Health().Waiting) < 2 && time.Now().Before(end); {
-			time.Sleep(100 * time.Millisecond)
-		}
+		poll.Every(100*time.Millisecond).For(time.Minute).Until(t, "two nodes wait", func() bool {
+			return len(c.Node(1).Health().Waiting) >= 2
+		})
 		if got := c.Node(1).Health().Waiting; !slices.Equal(got, []flotilla.NodeID{2, 3}) {
 			t.Fatalf("the nodes %v wait, want 2 and 3", got)
 		}

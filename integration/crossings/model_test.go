@@ -33,6 +33,7 @@ import (
 	"flotilla/internal/host/probe"
 	"flotilla/internal/testutil/agetest"
 	"flotilla/internal/testutil/etcdcaller"
+	"flotilla/internal/testutil/poll"
 	"flotilla/mvcc"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd"
@@ -578,10 +579,12 @@ func (w *crossing) within(timeout time.Duration) context.Context {
 // eventually repeats try until it succeeds, and ends the seed if it does not.
 func (w *crossing) eventually(pause time.Duration, try func() error) {
 	w.t.Helper()
-	err := try()
-	for deadline := time.Now().Add(crossingPatience); err != nil && time.Now().Before(deadline); err = try() {
-		time.Sleep(pause) // the caller knows how soon another try can succeed
-	}
+	var err error
+	// The caller knows how soon another try can succeed.
+	poll.Every(pause).For(crossingPatience).Wait(context.Background(), func() bool {
+		err = try()
+		return err == nil
+	})
 	w.must(err)
 }
 

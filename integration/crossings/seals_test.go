@@ -4,6 +4,7 @@ package crossings
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -13,6 +14,7 @@ import (
 	"flotilla"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/status/findings"
+	"flotilla/internal/testutil/poll"
 )
 
 // Only a few milliseconds lie between the seal of a keyspace and the swap, so a moment that is
@@ -109,9 +111,10 @@ func (w *crossing) awaitingSwap(group flotilla.GroupID) []flotilla.NodeID {
 
 // awaitSeal sleeps until a replica has applied the seal of a group, or until the command has ended.
 func (w *crossing) awaitSeal(group flotilla.GroupID, ended <-chan struct{}) {
-	for len(w.awaitingSwap(group)) == 0 && !isClosed(ended) {
-		time.Sleep(500 * time.Microsecond) // a datagram takes twice as long
-	}
+	// A datagram takes twice as long as this interval.
+	poll.Every(500*time.Microsecond).Wait(context.Background(), func() bool {
+		return len(w.awaitingSwap(group)) > 0 || isClosed(ended)
+	})
 }
 
 // checkSealIsReported runs after group 0 has lacked its quorum for outlastsSeal. A node whose

@@ -13,6 +13,7 @@ import (
 
 	"flotilla"
 	"flotilla/integration/clustertest"
+	"flotilla/internal/testutil/poll"
 	"flotilla/internal/testutil/testenv"
 )
 
@@ -107,11 +108,7 @@ func (c *cluster) follower(group flotilla.GroupID) flotilla.NodeID {
 
 func (c *cluster) eventually(what string, holds func() bool) {
 	c.t.Helper()
-	for deadline := time.Now().Add(2 * time.Minute); !holds(); time.Sleep(100 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			c.t.Fatalf("it is still not so that %s", what)
-		}
-	}
+	poll.Every(100*time.Millisecond).For(2*time.Minute).Until(c.t, what, holds)
 }
 
 // awaitState waits until the replica at each running node serves, and has all commands.

@@ -468,13 +468,15 @@ func TestNodeStaysUnreadyIfTheDonorRestartsWhileItReads(t *testing.T) {
 		k.expectUnreadyBeforeTheTransfer()
 		k.stops[3]()
 		k.start(3)
-		// of fake time
-		for began := time.Now(); len(k.hosts[1].Transfers()) == 0; time.Sleep(50 * time.Millisecond) {
-			health := k.hosts[1].Health()
-			if !slices.Contains(health.Rebuilding, k.id) || time.Since(began) > time.Minute {
-				t.Fatalf("node 1 is ready or gets nothing, %v after the restart: %+v", time.Since(began), health)
+		poll.Every(50*time.Millisecond).For(time.Minute).Until(t, "node 1 gets a state", func() bool {
+			if len(k.hosts[1].Transfers()) > 0 {
+				return true
 			}
-		}
+			if health := k.hosts[1].Health(); !slices.Contains(health.Rebuilding, k.id) {
+				t.Fatalf("node 1 is ready: %+v", health)
+			}
+			return false
+		})
 	})
 }
 

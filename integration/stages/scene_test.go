@@ -21,6 +21,7 @@ import (
 	"flotilla/internal/format/stage"
 	"flotilla/internal/host/cluster/clocks"
 	"flotilla/internal/testutil/admintest"
+	"flotilla/internal/testutil/poll"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 	"flotilla/server/keyspaces"
@@ -252,11 +253,7 @@ func (s *scene) must(err error) {
 // awaitInstant returns within a fraction of a message's delay from when done becomes true.
 func (s *scene) awaitInstant(what string, done func() bool) {
 	s.t.Helper()
-	for end := time.Now().Add(10 * time.Second); !done(); time.Sleep(100 * time.Microsecond) {
-		if time.Now().After(end) {
-			s.t.Fatalf("never: %s", what)
-		}
-	}
+	poll.Every(100*time.Microsecond).For(10*time.Second).Until(s.t, what, done)
 }
 
 // bounded returns the context for one command.

@@ -3,7 +3,6 @@
 package versions_test
 
 import (
-	"context"
 	"flag"
 	"fmt"
 	"go/version"
@@ -17,6 +16,7 @@ import (
 	"time"
 
 	"flotilla/integration/internal/testbed"
+	"flotilla/internal/testutil/poll"
 	"flotilla/internal/testutil/testenv"
 )
 
@@ -133,9 +133,7 @@ func (c *processes) ask(id int, path string) (status int, body string, _ error) 
 
 func (c *processes) until(try func() error) {
 	c.t.Helper()
-	check(c.t, testbed.Retry(c.t.Context(), patience, 100*time.Millisecond, func(context.Context) error {
-		return try()
-	}))
+	poll.Every(100*time.Millisecond).For(patience).Must(c.t, try)
 }
 
 // await repeats a request until it succeeds, and returns the answer.

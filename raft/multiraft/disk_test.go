@@ -28,18 +28,15 @@ func TestHungDisk(t *testing.T) {
 		})
 		began := time.Now()
 		go func() { _, _ = old.engine.Propose(timeoutCtx(time.Minute), 1, []byte("meanwhile")) }()
-		for {
+		soon.Must(t, func() error {
 			n := c.other(old)
 			if _, err := n.engine.Propose(timeoutCtx(100*time.Millisecond), 1, []byte("after")); err == nil {
 				if s, _ := n.engine.GroupStatus(1); s.Leader != old.id {
-					break
+					return nil
 				}
 			}
-			if time.Since(began) > 10*time.Second {
-				t.Fatalf("still led by the node whose disk hangs: %+v", n.engine.Status())
-			}
-			time.Sleep(50 * time.Millisecond)
-		}
+			return fmt.Errorf("still led by the node whose disk hangs: %+v", n.engine.Status())
+		})
 
 		if took := time.Since(began); took > 4*time.Second {
 			t.Errorf("leadership moved after %v", took)

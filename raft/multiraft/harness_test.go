@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"flotilla/internal/testutil/poll"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/raft"
 	"flotilla/raft/wire"
@@ -376,19 +377,20 @@ func (c *cluster) killAll() {
 	}
 }
 
+// soon is the schedule for what needs at most an election.
+var soon = poll.Every(50 * time.Millisecond).For(10 * time.Second)
+
 // leader waits, in fake time, until all running nodes agree on a leader of g, and returns it.
 func (c *cluster) leader(g wire.GroupID) *node {
 	c.t.Helper()
-	for range 200 {
-		if n := c.leaderNow(g); n != nil {
-			// in a bubble, this lets a leader of this very instant finish applying its first entry
-			time.Sleep(time.Nanosecond)
-			return n
-		}
-		time.Sleep(50 * time.Millisecond)
-	}
-	c.t.Fatalf("group %d: no leader in 10 s", g)
-	return nil
+	var leader *node
+	soon.Until(c.t, fmt.Sprintf("group %d has a leader", g), func() bool {
+		leader = c.leaderNow(g)
+		return leader != nil
+	})
+	// in a bubble, this lets a leader of this very instant finish applying its first entry
+	time.Sleep(time.Nanosecond)
+	return leader
 }
 
 func (c *cluster) leaderNow(g wire.GroupID) *node {

@@ -118,16 +118,11 @@ func removeUnderLoad(t *testing.T, c *cluster, victim *node, round int) {
 
 func mustChange(t *testing.T, leader *node, set wire.ChangeSet) {
 	t.Helper()
-	ctx := timeoutCtx(20 * time.Second)
-	for {
-		err := leader.engine.Change(ctx, 1, set)
-		if err == nil {
-			return
-		}
-		if ctx.Err() != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(50 * time.Millisecond)
+	err := soon.For(20*time.Second).Retry(t.Context(), func(ctx context.Context) error {
+		return leader.engine.Change(ctx, 1, set)
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
 }
 
@@ -235,17 +230,15 @@ func TestRemovalOnAFullDiskWaitsForSpace(t *testing.T) {
 
 func mustProposeSoon(t *testing.T, e *Engine, g wire.GroupID) Result {
 	t.Helper()
-	ctx := timeoutCtx(10 * time.Second)
-	for {
-		r, err := e.Propose(ctx, g, []byte("x"))
-		if err == nil {
-			return r
-		}
-		if context.Cause(ctx) != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(50 * time.Millisecond)
+	var r Result
+	err := soon.Retry(t.Context(), func(ctx context.Context) (err error) {
+		r, err = e.Propose(ctx, g, []byte("x"))
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
+	return r
 }
 
 // The empty entry of a barrier is committed like any other and reaches no machine. Only the leader

@@ -248,16 +248,17 @@ func TestRestartsLeaveNoGoroutine(t *testing.T) {
 
 // leaderOf is leader among some nodes only.
 func (c *cluster) leaderOf(g wire.GroupID, among ...wire.NodeID) *node {
-	for range 200 {
+	var leader *node
+	soon.Until(c.t, "one of the nodes leads", func() bool {
 		for _, id := range among {
 			if s, _ := c.nodes[id].engine.GroupStatus(g); s.Role == raft.Leader {
-				return c.nodes[id]
+				leader = c.nodes[id]
+				return true
 			}
 		}
-		time.Sleep(50 * time.Millisecond)
-	}
-	c.t.Fatal("no leader")
-	return nil
+		return false
+	})
+	return leader
 }
 
 // After a node says goodbye, the groups that it led hold elections without waiting for their

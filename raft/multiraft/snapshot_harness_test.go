@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"flotilla/internal/testutil/poll"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )
@@ -352,16 +353,7 @@ func proposeMany(t testing.TB, e *Engine, g wire.GroupID, count int) (last Resul
 }
 
 // waitFor waits in fake time until ok.
-func waitFor(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	for range 2000 {
-		if ok() {
-			return
-		}
-		time.Sleep(20 * time.Millisecond)
-	}
-	t.Fatalf("in 40 s never: %s", what)
-}
+var waitFor = poll.Every(20 * time.Millisecond).For(40 * time.Second).Until
 
 func (n *node) firstIndex(g wire.GroupID) wire.Index {
 	firstIndex, _ := n.log.Bounds(g)

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla/internal/testutil/etcdcaller"
+	"flotilla/internal/testutil/poll"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -42,18 +43,8 @@ const smallNode = 128 << 20
 // errBusy is how a limit refuses a login, a stream or a read.
 var errBusy = status.Error(codes.Unavailable, "flotilla: too many requests")
 
-// retryUntilOK repeats try until it succeeds, which waits out elections.
-func retryUntilOK(t *testing.T, try func() error) {
-	t.Helper()
-	again := time.Tick(20 * time.Millisecond)
-	for began := time.Now(); ; <-again {
-		if err := try(); err == nil {
-			return
-		} else if time.Since(began) > time.Minute {
-			t.Fatal(err)
-		}
-	}
-}
+// retryUntilOK repeats a call until it succeeds, which waits out elections.
+var retryUntilOK = poll.Every(20 * time.Millisecond).For(time.Minute).Must
 
 func equal[T comparable](got, want T) error {
 	if got != want {

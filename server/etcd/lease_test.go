@@ -23,6 +23,7 @@ import (
 	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/format/state"
 	"flotilla/internal/inside"
+	"flotilla/internal/testutil/poll"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/syncutil"
 	"flotilla/server/etcd"
@@ -46,14 +47,17 @@ func newLeaseClient(t *testing.T, c *etcdtest.Cluster, node flotilla.NodeID) lea
 // until repeats try while it is not done or the keyspace is unavailable.
 func (c leaseClient) until(what string, try func() (done bool, err error)) {
 	c.t.Helper()
-	for began := time.Now(); ; _ = syncutil.Sleep(c.t.Context(), 10*time.Millisecond) {
-		done, err := try()
-		if done && err == nil {
-			return
+	var done bool
+	var err error
+	poll.Every(10*time.Millisecond).For(2*time.Minute).Wait(c.t.Context(), func() bool {
+		done, err = try()
+		if err != nil {
+			return status.Code(err) != codes.Unavailable
 		}
-		if err != nil && status.Code(err) != codes.Unavailable || time.Since(began) > 2*time.Minute {
-			c.t.Fatalf("waiting for %s: %v", what, err)
-		}
+		return done
+	})
+	if !done || err != nil {
+		c.t.Fatalf("waiting for %s: %v", what, err)
 	}
 }
 

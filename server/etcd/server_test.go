@@ -22,6 +22,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/testutil/leak"
+	"flotilla/internal/testutil/poll"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 	"flotilla/server/keyspaces"
@@ -54,10 +55,11 @@ func wantCode(t *testing.T, err error, code codes.Code, text string) {
 // eventuallyEquals repeats try until it returns want.
 func eventuallyEquals(t testing.TB, want error, try func() error) {
 	t.Helper()
-	err := try()
-	for deadline := time.Now().Add(time.Minute); !errors.Is(err, want) && time.Now().Before(deadline); err = try() {
-		time.Sleep(10 * time.Millisecond)
-	}
+	var err error
+	poll.Every(10*time.Millisecond).For(time.Minute).Wait(context.Background(), func() bool {
+		err = try()
+		return errors.Is(err, want)
+	})
 	wantError(t, err, want)
 }
 

@@ -21,6 +21,7 @@ import (
 	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/host/steward"
 	"flotilla/internal/testutil/admintest"
+	"flotilla/internal/testutil/poll"
 	"flotilla/quictransport/pki"
 	"flotilla/server/audit"
 	"flotilla/server/etcd"
@@ -34,12 +35,7 @@ func sendKeepAlive(s pb.Lease_LeaseKeepAliveClient) error {
 
 func eventually(t *testing.T, condition func() bool) {
 	t.Helper()
-	eventuallyEquals(t, nil, func() error {
-		if condition() {
-			return nil
-		}
-		return errors.New("not yet")
-	})
+	poll.Every(10*time.Millisecond).For(time.Minute).Until(t, "the condition holds", condition)
 }
 
 func awaitExpiry(t *testing.T, conn *grpc.ClientConn, lease int64) {

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"flotilla"
-	"flotilla/internal/util/syncutil"
+	"flotilla/internal/testutil/poll"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -55,11 +55,7 @@ func (w *watchClient) check(err error) {
 
 func (w *watchClient) retry(try func() error) {
 	w.Helper()
-	for err := try(); err != nil; err = try() {
-		if syncutil.Sleep(w.ctx, 5*time.Millisecond) != nil {
-			w.Fatal(err)
-		}
-	}
+	must(w, poll.Every(5*time.Millisecond).Retry(w.ctx, func(context.Context) error { return try() }))
 }
 
 // put may write more than once. It returns the last revision.

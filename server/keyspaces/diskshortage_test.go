@@ -16,6 +16,7 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
+	"flotilla/internal/testutil/poll"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -48,10 +49,8 @@ func TestAShortageLeavesTheNeighbourWritableAndIsReported(t *testing.T) {
 		}
 		await := func(what string, condition func() bool) {
 			t.Helper()
-			for deadline := time.Now().Add(time.Minute); !condition(); time.Sleep(50 * time.Millisecond) {
-				if time.Now().After(deadline) {
-					t.Fatalf("never %s: %v", what, node.Keyspaces.Findings())
-				}
+			if !poll.Every(50*time.Millisecond).For(time.Minute).Wait(t.Context(), condition) {
+				t.Fatalf("never %s: %v", what, node.Keyspaces.Findings())
 			}
 		}
 		var found []protocol.Finding
@@ -101,12 +100,13 @@ func TestANodeThatIsFencedOffReportsNoShortage(t *testing.T) {
 			return binary.AppendVarint(nil, 0), nil
 		})
 		kv := pb.NewKVClient(c.Dial(1, "a"))
-		for deadline := time.Now().Add(time.Minute); asked.Load() < 6; time.Sleep(50 * time.Millisecond) {
+		poll.Every(50*time.Millisecond).For(time.Minute).Until(t, "the disk is asked six times", func() bool {
 			// starts a survey if the last is old
 			_, _ = kv.Put(t.Context(), &pb.PutRequest{Key: []byte("k")})
-			if found := node.Keyspaces.Findings(); found != nil || time.Now().After(deadline) {
+			if found := node.Keyspaces.Findings(); found != nil {
 				t.Fatalf("after %d calls: %+v", asked.Load(), found)
 			}
-		}
+			return asked.Load() >= 6
+		})
 	})
 }

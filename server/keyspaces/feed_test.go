@@ -16,8 +16,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
+	"flotilla/internal/testutil/poll"
 	"flotilla/internal/testutil/testenv"
-	"flotilla/internal/util/syncutil"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -46,10 +46,8 @@ func (w watchCluster) check(err error) {
 
 func (w watchCluster) await(what string, condition func() bool) {
 	w.t.Helper()
-	for !condition() {
-		if syncutil.Sleep(w.ctx, 5*time.Millisecond) != nil {
-			w.t.Fatal("timed out waiting for ", what)
-		}
+	if !poll.Every(5*time.Millisecond).Wait(w.ctx, condition) {
+		w.t.Fatal("timed out waiting for ", what)
 	}
 }
 

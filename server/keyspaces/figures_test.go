@@ -3,6 +3,7 @@
 package keyspaces_test
 
 import (
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,6 +12,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/inside"
+	"flotilla/internal/testutil/poll"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -20,14 +22,13 @@ func TestFiguresFollowAKeyspace(t *testing.T) {
 		id, conn := c.Create("a"), c.Dial(1, "a")
 		await := func(what string, condition func(protocol.KeyspaceStatus) bool) {
 			t.Helper()
-			for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(50 * time.Millisecond) {
+			poll.Every(50*time.Millisecond).For(2*time.Minute).Must(t, func() error {
 				list := c.Node(1).Keyspaces.Figures()
 				if len(list) == 2 && list[0].Group == id && condition(list[0]) {
-					return
-				} else if time.Now().After(deadline) {
-					t.Fatalf("%s: %+v", what, list)
+					return nil
 				}
-			}
+				return fmt.Errorf("%s: %+v", what, list)
+			})
 		}
 		put := func() { // a put that fails shows in the figures
 			_, _ = pb.NewKVClient(conn).Put(t.Context(), &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 100<<10)})

@@ -14,6 +14,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
+	"flotilla/internal/testutil/poll"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 	"flotilla/server/link"
@@ -135,11 +136,9 @@ func (w *testCluster) report() link.Report {
 
 func (w *testCluster) within(limit time.Duration, what string, done func() bool) {
 	w.t.Helper()
-	for end := time.Now().Add(limit); !done(); time.Sleep(100 * time.Millisecond) {
-		if time.Now().After(end) {
-			r, err := w.links().Report(w.t.Context(), w.id())
-			w.t.Fatalf("not within %v: %s; the link: %+v, %v", limit, what, r, err)
-		}
+	if !poll.Every(100*time.Millisecond).For(limit).Wait(context.Background(), done) {
+		r, err := w.links().Report(w.t.Context(), w.id())
+		w.t.Fatalf("not within %v: %s; the link: %+v, %v", limit, what, r, err)
 	}
 }
 

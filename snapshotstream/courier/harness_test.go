@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"flotilla/epoch"
+	"flotilla/internal/testutil/poll"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
@@ -267,12 +268,8 @@ func (n *node) carry(to wire.NodeID, i, minIndex wire.Index) error {
 // waitFor lets fake time pass until cond holds.
 func waitFor(t *testing.T, what string, cond func() bool) {
 	t.Helper()
-	for range 10_000 {
+	poll.Every(time.Millisecond).For(10*time.Second).Until(t, what, func() bool {
 		synctest.Wait()
-		if cond() {
-			return
-		}
-		time.Sleep(time.Millisecond)
-	}
-	t.Fatalf("timed out waiting for %s", what)
+		return cond()
+	})
 }

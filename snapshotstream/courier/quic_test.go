@@ -16,6 +16,7 @@ import (
 
 	"flotilla/epoch"
 	"flotilla/internal/testutil/leak"
+	"flotilla/internal/testutil/poll"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport"
 	"flotilla/quictransport/pki"
@@ -234,32 +235,25 @@ func (s *countingStream) Write(p []byte) (int, error) {
 // after it.
 func (m *member) waitInstalled(i wire.Index) {
 	m.c.t.Helper()
-	tick := time.NewTicker(time.Millisecond)
-	defer tick.Stop()
-	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); <-tick.C {
+	poll.Every(time.Millisecond).For(time.Minute).Must(m.c.t, func() error {
 		m.mu.Lock()
-		n := len(m.installed)
-		ok := n > 0 && m.installed[n-1].Index == i
-		m.mu.Unlock()
-		if ok {
-			return
+		defer m.mu.Unlock()
+		if n := len(m.installed); n == 0 || m.installed[n-1].Index != i {
+			return fmt.Errorf("snapshot %d was not installed; failed %v", i, m.failed)
 		}
-	}
-	m.c.t.Fatalf("snapshot %d was not installed; failed %v", i, m.failed)
+		return nil
+	})
 }
 
 // deliverWhenFree tries again while the receiver is overloaded, as the loop does. On a slow disk,
 // streams that were cut keep their slots until their parts are synced.
-func (m *member) deliverWhenFree(to wire.NodeID, i wire.Index) error {
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for deadline := time.Now().Add(time.Minute); ; <-tick.C {
-		err := m.carry(to, i, 5)
+func (m *member) deliverWhenFree(to wire.NodeID, i wire.Index) (err error) {
+	poll.Every(10*time.Millisecond).For(time.Minute).Wait(context.Background(), func() bool {
+		err = m.carry(to, i, 5)
 		reset, ok := errors.AsType[*quictransport.ResetError](err)
-		if !ok || reset.Reason != quictransport.ReasonOverload || time.Now().After(deadline) {
-			return err
-		}
-	}
+		return !ok || reset.Reason != quictransport.ReasonOverload
+	})
+	return err
 }
 
 // isReconnection reports whether an attempt has failed because the transport has changed to another

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"flotilla/internal/testutil/poll"
 	"flotilla/internal/testutil/testenv"
 )
 
@@ -162,11 +163,4 @@ func await(t *testing.T, ended <-chan error) error {
 	}
 }
 
-func eventually(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(timeout); !holds(); time.Sleep(2 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("still waiting until %s", what)
-		}
-	}
-}
+var eventually = poll.Every(2 * time.Millisecond).For(timeout).Until

@@ -16,6 +16,7 @@ import (
 	"flotilla/integration/chaos/judge"
 	"flotilla/integration/internal/testbed"
 	"flotilla/internal/testutil/history"
+	"flotilla/internal/testutil/poll"
 )
 
 const (
@@ -261,14 +262,11 @@ func (l *Load) awaitRound() {
 // retry calls try, with the given timeout for each call, until it succeeds or ctx ends. It returns
 // the last error.
 func retry(ctx context.Context, timeout time.Duration, try func(context.Context) error) error {
-	for {
+	return poll.Every(retryDelay).Retry(ctx, func(ctx context.Context) error {
 		attempt, cancel := context.WithTimeout(ctx, timeout)
-		err := try(attempt)
-		cancel()
-		if err == nil || !testbed.Sleep(ctx, retryDelay) {
-			return err
-		}
-	}
+		defer cancel()
+		return try(attempt)
+	})
 }
 
 // request calls send to make one request, counts the outcome, and reports it to Config.Sample. The

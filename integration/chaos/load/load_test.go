@@ -3,6 +3,7 @@ package load
 import (
 	"context"
 	"flag"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -17,6 +18,7 @@ import (
 	"flotilla/integration/chaos/judge"
 	"flotilla/integration/etcd/rig"
 	"flotilla/internal/testutil/history"
+	"flotilla/internal/testutil/poll"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
@@ -143,14 +145,15 @@ func (s *samples) where(keep func(Sample) bool) []Sample {
 func (s *samples) awaitSteadyWriters(t *testing.T, n int) {
 	t.Helper()
 	since, writers := time.Now(), map[string]bool{}
-	for ; len(writers) < n; time.Sleep(100 * time.Millisecond) {
+	poll.Every(100*time.Millisecond).For(rig.Timeout).Must(t, func() error {
 		for _, write := range s.where(func(s Sample) bool { return isSteadyWrite(s) && s.Begin.After(since) }) {
 			writers[write.Group] = true
 		}
-		if time.Since(since) > rig.Timeout {
-			t.Fatalf("only these of %d steady writers get through: %v", n, writers)
+		if len(writers) < n {
+			return fmt.Errorf("only these of %d steady writers get through: %v", n, writers)
 		}
-	}
+		return nil
+	})
 }
 
 func isSteadyWrite(s Sample) bool {
@@ -330,8 +333,6 @@ func TestFindsDroppedEvent(t *testing.T) {
 			return lossyStream{stream, &left}, err
 		})
 	l := start(t, cfg)
-	for end := time.Now().Add(rig.Timeout); left.Load() > -50 && time.Now().Before(end); {
-		time.Sleep(100 * time.Millisecond)
-	}
+	poll.Every(100*time.Millisecond).For(rig.Timeout).Wait(t.Context(), func() bool { return left.Load() <= -50 })
 	wantViolation(t, finish(t, l), judge.Watches)
 }

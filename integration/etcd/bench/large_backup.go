@@ -11,6 +11,7 @@ import (
 
 	"flotilla/integration/etcd/rig"
 	"flotilla/integration/internal/testbed"
+	"flotilla/internal/testutil/poll"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
@@ -76,7 +77,7 @@ func (b *periodicSnapshots) run(ctx context.Context, client *clientv3.Client, di
 	for {
 		var began time.Time
 		// An attempt fails if its node is killed.
-		err := testbed.Retry(ctx, returnTimeout, returnPoll, func(ctx context.Context) error {
+		err := poll.Every(returnPoll).For(returnTimeout).Retry(ctx, func(ctx context.Context) error {
 			began = time.Now()
 			return downloadSnapshot(ctx, client, filepath.Join(dir, "snapshot"))
 		})

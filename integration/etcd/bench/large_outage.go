@@ -9,6 +9,7 @@ import (
 
 	"flotilla/integration/etcd/rig"
 	"flotilla/integration/internal/testbed"
+	"flotilla/internal/testutil/poll"
 
 	"golang.org/x/sync/errgroup"
 )
@@ -56,7 +57,7 @@ func (k *largeKeyspace) outage(ctx context.Context) (sample, error) {
 	var both errgroup.Group
 	timeUntil := func(took *time.Duration, check func(context.Context, int) error) {
 		both.Go(func() error {
-			err := testbed.Retry(ctx, returnTimeout, returnPoll, func(ctx context.Context) error { return check(ctx, victim) })
+			err := poll.Every(returnPoll).For(returnTimeout).Retry(ctx, func(ctx context.Context) error { return check(ctx, victim) })
 			*took = time.Since(began)
 			return err
 		})

@@ -17,6 +17,7 @@ import (
 	"flotilla/integration/etcd/rig"
 	"flotilla/integration/etcd/rig/network"
 	"flotilla/integration/internal/testbed"
+	"flotilla/internal/testutil/poll"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
@@ -284,7 +285,7 @@ func (n *node) status(ctx context.Context, query string) (status protocol.Status
 func (tr *trial) settle() map[wire.GroupID]wire.NodeID {
 	ids := append(testbed.Map(tr.groups, func(g *group) wire.GroupID { return g.id }), wire.MetadataGroup)
 	agreed := map[wire.GroupID]protocol.GroupStatus{}
-	must(tr.t, testbed.Retry(tr.t.Context(), rig.Timeout, 100*time.Millisecond, func(ctx context.Context) error {
+	must(tr.t, poll.Every(100*time.Millisecond).For(rig.Timeout).Retry(tr.t.Context(), func(ctx context.Context) error {
 		views := map[wire.NodeID]map[wire.GroupID]protocol.GroupStatus{}
 		for _, n := range tr.nodes {
 			groups, err := n.groups(ctx)

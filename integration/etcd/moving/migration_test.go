@@ -10,7 +10,7 @@ import (
 
 	"flotilla/integration/etcd/rig"
 	"flotilla/integration/etcd/rig/network"
-	"flotilla/integration/internal/testbed"
+	"flotilla/internal/testutil/poll"
 
 	"flotilla/internal/testutil/testenv"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -138,17 +138,11 @@ func (w *migration) boundedContext() context.Context {
 func (w *migration) within(limit time.Duration, what string, try func(context.Context) error) time.Duration {
 	w.t.Helper()
 	began := time.Now()
-	ctx, cancel := context.WithTimeout(w.t.Context(), limit)
-	defer cancel()
-	for wait := 20 * time.Millisecond; ; wait = min(2*wait, 400*time.Millisecond) {
-		err := try(ctx)
-		if err == nil {
-			return time.Since(began)
-		}
-		if !testbed.Sleep(ctx, wait) {
-			w.t.Fatalf("waited %v for %s: %v", limit, what, err)
-		}
+	schedule := poll.Every(20*time.Millisecond).Backoff(1, 400*time.Millisecond).For(limit)
+	if err := schedule.Retry(w.t.Context(), try); err != nil {
+		w.t.Fatalf("waited %v for %s: %v", limit, what, err)
 	}
+	return time.Since(began)
 }
 
 // awaitRevision waits until every running node of the target has the source's present revision, and

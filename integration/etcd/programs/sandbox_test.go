@@ -20,6 +20,7 @@ import (
 
 	"flotilla/integration/etcd/rig"
 	"flotilla/integration/internal/testbed"
+	"flotilla/internal/testutil/poll"
 	"flotilla/internal/testutil/testenv"
 )
 
@@ -243,16 +244,13 @@ func (w *sandbox) log(name string) string {
 // until waits for check to pass, and fails the test with its last error after rig.Timeout.
 func (w *sandbox) until(what string, check func() error) {
 	w.Helper()
-	for deadline := time.Now().Add(rig.Timeout); ; testbed.Sleep(w.Context(), 300*time.Millisecond) {
-		err := check()
-		if err == nil {
-			w.logf("%s", what)
-			return
+	poll.Every(300*time.Millisecond).For(rig.Timeout).Must(w, func() error {
+		if err := check(); err != nil {
+			return fmt.Errorf("%s: %w", what, err)
 		}
-		if time.Now().After(deadline) {
-			w.Fatalf("timed out after %v waiting until %s: %v", rig.Timeout, what, err)
-		}
-	}
+		return nil
+	})
+	w.logf("%s", what)
 }
 
 // ip runs commands of ip(8) in the test's own network namespace.

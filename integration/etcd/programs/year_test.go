@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"flotilla/integration/internal/testbed"
+	"flotilla/internal/testutil/poll"
 )
 
 // This file has the calendar of TestYear, which scripts/year.sh runs. The files year*_test.go have
@@ -137,12 +138,12 @@ func (y *year) say(format string, args ...any) {
 func (y *year) await(what string, check func() error) {
 	y.Helper()
 	began := time.Now()
-	for err := check(); err != nil; err = check() {
-		if time.Since(began) > patience {
-			y.Fatalf("timed out after %v waiting until %s: %v", patience, what, err)
+	poll.Every(time.Second).For(patience).Must(y, func() error {
+		if err := check(); err != nil {
+			return fmt.Errorf("%s: %w", what, err)
 		}
-		testbed.Sleep(y.Context(), time.Second)
-	}
+		return nil
+	})
 	y.say("%s, after %v", what, time.Since(began).Round(time.Second))
 }
 

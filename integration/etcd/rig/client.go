@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"flotilla/integration/internal/testbed"
+	"flotilla/internal/testutil/poll"
 )
 
 // This file connects tests to a keyspace, in two ways. Client, ClientAs and Cluster.Connect return
@@ -188,5 +189,5 @@ func (c *Cluster) Wait(ctx context.Context) error {
 
 // Eventually calls try until it succeeds. After Timeout it returns the last error.
 func Eventually(ctx context.Context, try func(context.Context) error) error {
-	return testbed.Retry(ctx, Timeout, 20*time.Millisecond, try)
+	return poll.Every(20*time.Millisecond).For(Timeout).Retry(ctx, try)
 }

@@ -18,6 +18,6 @@
 //	process.go      one process and its log
 //	orphan_*.go     how a process ends with its parent
 //	program.go      building and running programs
-//	wait.go         polling
+//	sleep.go        a sleep that a context ends
 //	tempdir.go      a test's directory
 package testbed

@@ -14,6 +14,7 @@ import (
 
 	"flotilla/integration/etcd/rig"
 	"flotilla/integration/internal/testbed"
+	"flotilla/internal/testutil/poll"
 )
 
 // controllerProgram is $CONTROLLER_BIN, or else built from this tree.
@@ -46,7 +47,7 @@ func (s *site) launchController() {
 // the round.
 func (s *site) await(try func(context.Context) error) {
 	s.t.Helper()
-	s.must(testbed.Retry(s.ctx, rig.Timeout, sampleInterval, func(ctx context.Context) error {
+	s.must(poll.Every(sampleInterval).For(rig.Timeout).Retry(s.ctx, func(ctx context.Context) error {
 		moment, cancel := context.WithTimeout(ctx, time.Millisecond)
 		defer cancel()
 		if exit, err := s.controller.Wait(moment); err == nil {

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"time"
 
-	"flotilla/internal/util/syncutil"
+	"flotilla/internal/testutil/poll"
 )
 
 // The size of a cluster, and of a command: a key followed by its value.
@@ -42,10 +42,8 @@ type Cluster interface {
 
 // Await polls until ready returns true.
 func Await(ctx context.Context, what string, ready func() bool) error {
-	for !ready() {
-		if err := syncutil.Sleep(ctx, 100*time.Millisecond); err != nil {
-			return fmt.Errorf("wait for %s: %w", what, err)
-		}
+	if !poll.Every(100*time.Millisecond).Wait(ctx, ready) {
+		return fmt.Errorf("wait for %s: %w", what, context.Cause(ctx))
 	}
 	return nil
 }

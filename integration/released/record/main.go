@@ -15,8 +15,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"flotilla/integration/internal/testbed"
 	"flotilla/integration/released"
+	"flotilla/internal/testutil/poll"
 )
 
 var (
@@ -73,7 +73,7 @@ func get[T any](v T, err error) T {
 
 // until repeats try until it succeeds.
 func until(try func(context.Context) error) {
-	must(testbed.Retry(context.Background(), patience, 500*time.Millisecond, try))
+	must(poll.Every(500*time.Millisecond).For(patience).Retry(context.Background(), try))
 }
 
 // logOf returns the path of a node's log, which is outside the fixture.

@@ -17,6 +17,7 @@ import (
 	"flotilla/integration/clustertest"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/host/recovery"
+	"flotilla/internal/testutil/poll"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/kv"
 	"flotilla/raft/wire"
@@ -40,14 +41,7 @@ func start(t *testing.T, n, groups int) (*clustertest.Cluster, context.Context) 
 
 var check = testenv.Must
 
-func eventually(t *testing.T, what string, condition func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !condition(); time.Sleep(100 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("not within a minute: %s", what)
-		}
-	}
-}
+var eventually = poll.Every(100 * time.Millisecond).For(time.Minute).Until
 
 // The lost majority has gone on alone, with later terms, epochs and groups. It returns when the
 // recovery was interrupted after its first step and the survivor has restarted, and when all

@@ -19,6 +19,7 @@ import (
 	"flotilla/internal/format/level"
 	"flotilla/internal/host/probe"
 	"flotilla/internal/operator/disaster"
+	"flotilla/internal/testutil/poll"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 	"flotilla/server/link"
@@ -57,16 +58,14 @@ func onSiteWith(t *testing.T, options etcdtest.Options, top level.Level, test fu
 
 func (s *site) until(what string, try func(context.Context) error) {
 	s.t.Helper()
-	for end := time.Now().Add(time.Minute); ; time.Sleep(200 * time.Millisecond) {
+	poll.Every(200*time.Millisecond).For(time.Minute).Must(s.t, func() error {
 		ctx, cancel := context.WithTimeout(s.ctx, 10*time.Second)
-		err := try(ctx)
-		cancel()
-		if err == nil {
-			return
-		} else if time.Now().After(end) {
-			s.t.Fatalf("%s: %v", what, err)
+		defer cancel()
+		if err := try(ctx); err != nil {
+			return fmt.Errorf("%s: %w", what, err)
 		}
-	}
+		return nil
+	})
 }
 
 func (s *site) put(at flotilla.NodeID, keyspace, key string) (revision int64) {

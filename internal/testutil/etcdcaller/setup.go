@@ -19,8 +19,8 @@ import (
 	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/inside"
+	"flotilla/internal/testutil/poll"
 	"flotilla/internal/testutil/testenv"
-	"flotilla/internal/util/syncutil"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -76,17 +76,10 @@ func EnableAuth(t testing.TB, n *etcdtest.Node, keyspace flotilla.GroupID, conn 
 // a minute.
 func awaitService(t testing.TB, auth pb.AuthClient) {
 	t.Helper()
-	deadline := time.Now().Add(time.Minute)
-	for {
+	poll.Every(10*time.Millisecond).For(time.Minute).Must(t, func() error {
 		_, err := auth.UserList(t.Context(), &pb.AuthUserListRequest{})
-		if err == nil {
-			return
-		}
-		if !time.Now().Before(deadline) {
-			t.Fatal(err)
-		}
-		testenv.Must(t, syncutil.Sleep(t.Context(), 10*time.Millisecond))
-	}
+		return err
+	})
 }
 
 // DropBinding removes the binding of ca, which is the catalog's record of the keyspace to which the

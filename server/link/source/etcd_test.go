@@ -15,6 +15,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"flotilla/internal/testutil/poll"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 	"flotilla/server/link/source"
@@ -130,9 +131,5 @@ func startEtcd(t *testing.T, ca *etcdtest.Authority) (urls []string, members []*
 }
 
 func awaitSource(t *testing.T, c *source.Client) {
-	for began := time.Now(); errOf(c.Revision(t.Context())) != nil; time.Sleep(200 * time.Millisecond) {
-		if time.Since(began) > 30*time.Second {
-			check(t, errOf(c.Revision(t.Context())))
-		}
-	}
+	poll.Every(200*time.Millisecond).For(30*time.Second).Must(t, func() error { return errOf(c.Revision(t.Context())) })
 }

@@ -23,6 +23,7 @@ import (
 	"flotilla/client"
 	"flotilla/client/declared"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/testutil/poll"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd/etcdtest"
@@ -134,10 +135,8 @@ func (s *site) findings() (list []string) {
 func (s *site) within(limit time.Duration, what string, done func() bool) {
 	s.t.Helper()
 	// the loop itself polls no faster
-	for end := time.Now().Add(limit); !done(); time.Sleep(time.Second) {
-		if time.Now().After(end) {
-			s.t.Fatalf("not within %v: %s; findings: %q", limit, what, s.findings())
-		}
+	if !poll.Every(time.Second).For(limit).Wait(context.Background(), done) {
+		s.t.Fatalf("not within %v: %s; findings: %q", limit, what, s.findings())
 	}
 }
 

@@ -3,6 +3,7 @@
 package scripttest
 
 import (
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
@@ -18,6 +19,8 @@ import (
 	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
+
+	"flotilla/internal/testutil/poll"
 )
 
 // cmdExit is "exit CODE program args...": the program must end with exactly this exit code.
@@ -141,13 +144,14 @@ func cmdPoll(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(err)
 	want := regexp.MustCompile("(?m)" + args[1])
 	// each try is a process
-	for start := time.Now(); time.Since(start) < time.Minute; <-time.After(100*time.Millisecond + time.Since(start)/4) {
+	schedule := poll.Every(100*time.Millisecond).Backoff(0.25, time.Minute).For(time.Minute)
+	matches := schedule.Wait(context.Background(), func() bool {
 		err = ts.Exec(args[2], args[3:]...)
-		if err == nil && len(want.FindAllString(ts.ReadFile("stdout"), -1)) == count {
-			return
-		}
+		return err == nil && len(want.FindAllString(ts.ReadFile("stdout"), -1)) == count
+	})
+	if !matches {
+		ts.Fatalf("never %d matches of %q; last error: %v", count, args[1], err)
 	}
-	ts.Fatalf("never %d matches of %q; last error: %v", count, args[1], err)
 }
 
 // printedCommand finds a command of flotilla that a message names, in backticks or in quotes.

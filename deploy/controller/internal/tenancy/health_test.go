@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
@@ -24,6 +25,7 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/status/serving"
 	"flotilla/internal/format/linkwire"
+	"flotilla/internal/testutil/poll"
 	"flotilla/server/etcd/etcdtest"
 	"flotilla/server/link"
 )
@@ -286,16 +288,16 @@ func TestLostQuorumEndsReady(t *testing.T) {
 	pollUntil := func(want string) {
 		t.Helper()
 		// as the controller polls in an outage
-		for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(time.Second) {
+		poll.Every(time.Second).For(time.Minute).Must(t, func() error {
 			for _, resource := range w.controller.poll(t.Context()) {
 				// the status has the error
 				_, _ = w.controller.Reconcile(t.Context(), reconcile.Request{NamespacedName: resource})
 			}
-			if c := w.condition("a/r", conditionReady); string(c.Status)+" "+c.Reason == want {
-				return
+			if c := w.condition("a/r", conditionReady); string(c.Status)+" "+c.Reason != want {
+				return fmt.Errorf("got %v, want %s", c, want)
 			}
-		}
-		t.Fatalf("got %v, want %s", w.condition("a/r", conditionReady), want)
+			return nil
+		})
 	}
 	w.nodes.Kill(second)
 	w.nodes.Kill(second + 1)

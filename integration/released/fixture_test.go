@@ -3,14 +3,11 @@ package released_test
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"log/slog"
-	"net"
 	"os"
 	"path/filepath"
 	"regexp"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -21,10 +18,10 @@ import (
 	"flotilla/integration/released"
 	"flotilla/internal/host/probe"
 	"flotilla/internal/node"
-	"flotilla/internal/testutil/simtcp"
+	"flotilla/internal/testutil/noderig"
+	"flotilla/internal/testutil/poll"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
-	"flotilla/quictransport/quictest"
 	"flotilla/raft/wire"
 )
 
@@ -51,13 +48,11 @@ func unpack(t *testing.T, name string) (e released.Expected) {
 }
 
 // world is a simulated network, in which the nodes have the addresses that they had when the
-// fixture was recorded.
+// fixture was recorded. Their directories and certificates are the fixture's too.
 type world struct {
 	*testing.T
 	released.Expected
-	udp     *quictest.Network
-	tcp     *simtcp.Network
-	sockets atomic.Int32
+	network *noderig.Network
 }
 
 // simulate runs a subtest on a simulated clock, which starts a minute after the fixture's nodes
@@ -68,34 +63,17 @@ func simulate(t *testing.T, name string, e released.Expected, f func(*world)) {
 		defer testenv.EmptyPools()
 		synctest.Test(t, func(t *testing.T) {
 			time.Sleep(time.Until(e.Ended.Add(time.Minute)))
-			w := &world{T: t, Expected: e, udp: quictest.NewNetwork(time.Millisecond)}
-			w.tcp = simtcp.NewNetwork(100 * time.Microsecond)
-			t.Cleanup(func() {
-				w.udp.Close()
-				time.Sleep(10 * time.Second) // gRPC delays the closing of connections.
-			})
-			f(w)
+			f(&world{T: t, Expected: e, network: noderig.Simulate(t, noderig.PeerDelay)})
 		})
 	})
 }
 
 func (w *world) ctx() context.Context { return testenv.Context(w.T, patience) }
 
-// clientSocket returns a socket at another IP address than those of the nodes.
-func (w *world) clientSocket() net.PacketConn {
-	return w.udp.Listen(w.T, fmt.Sprint("127.0.0.2:", quictest.FirstPort+w.sockets.Add(1)))
-}
-
 // eventually repeats try until it succeeds.
 func (w *world) eventually(try func() error) {
 	w.Helper()
-	deadline := time.Now().Add(patience)
-	for err := try(); err != nil; err = try() {
-		if time.Now().After(deadline) {
-			w.Fatal(err)
-		}
-		time.Sleep(time.Second)
-	}
+	poll.Every(time.Second).For(patience).Must(w, try)
 }
 
 // hostConfig returns the configuration of node id on the directory dir.
@@ -104,7 +82,7 @@ func (w *world) hostConfig(id int, dir string) flotilla.Config {
 	return flotilla.Config{
 		Dir:               dir,
 		Listen:            w.Peers[id-1],
-		Conn:              w.udp.Listen(w.T, w.Peers[id-1]),
+		Conn:              w.network.ListenUDP(w.Peers[id-1]),
 		SnapshotThreshold: 64 << 10,
 		Heartbeat:         500 * time.Millisecond, // Heartbeats cost CPU time.
 		ElectionTimeout:   2 * time.Second,
@@ -136,11 +114,7 @@ func (a alarms) WithGroup(name string) slog.Handler { return alarms{a.Handler.Wi
 
 func (w *world) awaitReady(h *flotilla.Host) {
 	w.Helper()
-	select {
-	case <-h.Ready():
-	case <-time.After(patience):
-		w.Fatalf("node %d is not ready: %v", h.NodeID(), h.Err())
-	}
+	noderig.AwaitReady(w, h, patience)
 }
 
 // member is a node as `flotilla serve` runs it.
@@ -155,7 +129,7 @@ type member struct {
 // start runs node id on the directory dir, with the certificate of that name.
 func (w *world) start(id int, dir, certificate string, options ...func(*node.Config)) *member {
 	w.Helper()
-	listener, err := w.tcp.Listen("127.0.0.1:0")
+	listener, err := w.network.ListenTCP("")
 	must(w.T, err)
 	cfg := node.Config{Host: w.hostConfig(id, dir), EtcdListener: listener}
 	cfg.Host.TLSDir = released.CertDir(certificate)
@@ -164,11 +138,11 @@ func (w *world) start(id int, dir, certificate string, options ...func(*node.Con
 	}
 	ctx := w.ctx()
 	p := probe.From(ctx)
-	p.ClientSocket = w.clientSocket
+	p.ClientSocket = w.network.NewSocket
 	n, err := node.Start(probe.With(ctx, p), cfg)
 	must(w.T, err)
 
-	m := &member{Node: n, port: released.Port{Addr: listener.Addr().String(), Dial: w.tcp.Dial}, peer: w.Peers[id-1]}
+	m := &member{Node: n, port: released.Port{Addr: listener.Addr().String(), Dial: w.network.DialTCP}, peer: w.Peers[id-1]}
 	m.kill = sync.OnceFunc(func() { testenv.NoError(w.T, n.Kill()) })
 	w.Cleanup(m.kill)
 	return m
@@ -182,7 +156,7 @@ func (w *world) dial(m *member) *client.Client {
 	c, err := client.Dial(w.ctx(), client.Config{
 		Endpoints: []string{m.peer},
 		TLS:       source.DialNode(protocol.ALPN, wire.NoNode),
-		Conn:      w.clientSocket(),
+		Conn:      w.network.NewSocket(),
 	})
 	must(w.T, err)
 	w.Cleanup(func() { _ = c.Close() })

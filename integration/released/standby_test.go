@@ -118,7 +118,7 @@ func (w *world) startStandby(source *member) *member {
 			if source != nil {
 				addr = source.port.Addr
 			}
-			return w.tcp.Dial(ctx, addr)
+			return w.network.DialTCP(ctx, addr)
 		}
 	})
 	w.awaitReady(m.Host)

@@ -67,8 +67,8 @@ func (n *Network) NewSocket() net.PacketConn {
 	if !n.IsSimulated() {
 		return quictest.Loopback(n.t)
 	}
-	// Recorded data has addresses of real test nodes, whose ports end at LastPort.
-	return n.Listen(n.t, fmt.Sprint("127.0.0.1:", quictest.LastPort+n.sockets.Add(1)))
+	// The recorded nodes of integration/released have ports above quictest.LastPort.
+	return n.Listen(n.t, fmt.Sprint("127.0.0.1:", quictest.FirstPort+n.sockets.Add(1)))
 }
 
 // reserve returns the address of a new socket, which stays open for the first ListenUDP.

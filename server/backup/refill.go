@@ -184,16 +184,16 @@ func (s *Shipper) refill(p *pack, t *target, due dueKeyspace) error {
 
 	// A hole is a range of log indexes (From, To] that the bucket lacks. Fill the holes in order,
 	// until this keyspace has used its share of the pack, which is when p.bytesLeft has come down
-	// to floor. p.more then says that work is left for the next pack.
-	sortedUpTo := max(p.bytesLeft-maxShareBytes, 0)
+	// to bytesForOthers. p.more then says that work is left for the next pack.
+	bytesForOthers := max(p.bytesLeft-maxShareBytes, 0)
 	for len(result.Holes) > 0 {
-		if p.bytesLeft <= sortedUpTo {
+		if p.bytesLeft <= bytesForOthers {
 			p.more = true
 			return nil
 		}
 
 		h := &result.Holes[0]
-		commands, last, err := s.host.Group(at.Group).Commands(h.From, h.To, p.bytesLeft-sortedUpTo)
+		commands, last, err := s.host.Group(at.Group).Commands(h.From, h.To, p.bytesLeft-bytesForOthers)
 		// The log cannot fill this hole if it lacks the commands, or if they lack the timestamps by
 		// which a restore finds a point in time. Drop the hole. h.Needed says that no base follows
 		// the hole. The newest state then cannot be restored, so ship a base instead.

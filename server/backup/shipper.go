@@ -208,18 +208,18 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	node.SetShipper(keyspaceObserver{s})
 	node.SetBackupFigures(s.keyspaceStatus)
 	s.tasks.Go(s.run)
-	s.startAtSortedUpTo(s.runHeartbeat)
+	s.startOnceServing(s.runHeartbeat)
 	s.tasks.Go(func() { s.guard.Keep(s.ctx, panicLabel, s.watchCatalog) })
-	s.startAtSortedUpTo(s.runMaintenance)
-	s.startAtSortedUpTo(s.watchMissingWrites)
-	s.startAtSortedUpTo(s.visitFormerLocations)
-	s.startAtSortedUpTo(s.finishDeletions)
+	s.startOnceServing(s.runMaintenance)
+	s.startOnceServing(s.watchMissingWrites)
+	s.startOnceServing(s.visitFormerLocations)
+	s.startOnceServing(s.finishDeletions)
 	return s
 }
 
-// startAtSortedUpTo runs a loop that writes to the backup or deletes something, once the cluster
+// startOnceServing runs a loop that writes to the backup or deletes something, once the cluster
 // has an upgrade level at which this version serves.
-func (s *Shipper) startAtSortedUpTo(loop func()) {
+func (s *Shipper) startOnceServing(loop func()) {
 	s.tasks.Go(func() {
 		if inside.Host(s.host).WaitMinLevel(s.ctx) == nil {
 			s.guard.Keep(s.ctx, panicLabel, loop)

@@ -80,7 +80,7 @@ type account struct {
 	// groups has what the bucket holds of the groups that are not keyspaces. catalogs has a piece
 	// for each saved catalog, oldest first, and ends with a lost one if there is one. onlyNewest
 	// says that both come from the inventory, and so lack the older snapshots.
-	groups     map[wire.GroupID]*keyspaceHistory
+	groups     map[wire.GroupID]*History
 	catalogs   []piece
 	onlyNewest bool
 	// newest is the latest usable catalog, and skipped has the errors of later ones. If none can be
@@ -92,7 +92,7 @@ type account struct {
 	// histories are those of the selected keyspaces, sorted by name and then oldest first.
 	// fromInventory says that they may lack what precedes their last bases, and may have objects
 	// that are lost. vanished has the histories whose data is known only from the records.
-	histories     []*keyspaceHistory
+	histories     []*History
 	fromInventory bool
 	vanished      map[records.HistoryID]bool
 	// parsed has some of the older catalogs, because the searches for rows meet the same ones.
@@ -277,8 +277,8 @@ func (a *account) listGroups(ctx context.Context, need scope) error {
 	if a.allGroups {
 		folder = records.GroupsFolder(a.timelineID)
 	}
-	a.groups, a.usedInventory = map[wire.GroupID]*keyspaceHistory{}, false
-	err := a.eachSnapshotHistory(ctx, folder, need, func(history *keyspaceHistory) error {
+	a.groups, a.usedInventory = map[wire.GroupID]*History{}, false
+	err := a.eachSnapshotHistory(ctx, folder, need, func(history *History) error {
 		a.groups[history.id().Group] = history
 		return nil
 	})
@@ -316,10 +316,10 @@ func (a *account) snapshotsOf(ctx context.Context, id wire.GroupID) []piece {
 
 // eachOtherGroup calls visit with the history of each group that is not a keyspace. That of the
 // catalog includes a lost snapshot.
-func (a *account) eachOtherGroup(visit func(*keyspaceHistory) error) error {
+func (a *account) eachOtherGroup(visit func(*History) error) error {
 	all := maps.Clone(a.groups)
 	if len(a.catalogs) > 0 {
-		all[wire.MetadataGroup] = &keyspaceHistory{a.catalogs}
+		all[wire.MetadataGroup] = &History{a.catalogs}
 	}
 	for _, id := range slices.Sorted(maps.Keys(all)) {
 		if err := visit(all[id]); err != nil {
@@ -376,7 +376,7 @@ func (a *account) readHistories(ctx context.Context) error {
 		a.fromInventory = a.fromInventory || a.usedInventory
 		a.packsSeen = slices.AppendSeq(a.packsSeen, maps.Keys(a.packs))
 	}
-	a.histories = slices.DeleteFunc(a.histories, func(h *keyspaceHistory) bool { return !a.selects(h.id().Name) })
+	a.histories = slices.DeleteFunc(a.histories, func(h *History) bool { return !a.selects(h.id().Name) })
 
 	if err := a.listUnannounced(ctx); err != nil {
 		return err
@@ -385,7 +385,7 @@ func (a *account) readHistories(ctx context.Context) error {
 		return err
 	}
 	if a.group != 0 {
-		a.histories = slices.DeleteFunc(a.histories, func(h *keyspaceHistory) bool { return h.id().Group != a.group })
+		a.histories = slices.DeleteFunc(a.histories, func(h *History) bool { return h.id().Group != a.group })
 	}
 	err := a.sortByOwner(ctx, a.histories)
 	a.backdateVanished()
@@ -421,7 +421,7 @@ func (a *account) addVanished(ctx context.Context) error {
 		if id.Name == "" || !a.selects(id.Name) || (history != nil && history.hasData()) {
 			continue
 		}
-		recorded := &keyspaceHistory{a.recorded.pieces(a.timelineID, id)}
+		recorded := &History{a.recorded.pieces(a.timelineID, id)}
 		if len(recorded.history()) == 0 {
 			continue
 		}
@@ -435,7 +435,7 @@ func (a *account) addVanished(ctx context.Context) error {
 			continue
 		}
 		if history == nil {
-			history = &keyspaceHistory{}
+			history = &History{}
 			a.histories = append(a.histories, history)
 		}
 		began := recorded.history()[0].Extent
@@ -460,8 +460,8 @@ func (a *account) backdateVanished() {
 	}
 }
 
-func (a *account) byID() map[records.HistoryID]*keyspaceHistory {
-	all := map[records.HistoryID]*keyspaceHistory{}
+func (a *account) byID() map[records.HistoryID]*History {
+	all := map[records.HistoryID]*History{}
 	for _, history := range a.histories {
 		all[history.id()] = history
 	}
@@ -469,8 +469,8 @@ func (a *account) byID() map[records.HistoryID]*keyspaceHistory {
 }
 
 // historiesOf returns the histories of one name, oldest first.
-func (a *account) historiesOf(name string) []*keyspaceHistory {
-	first, _ := slices.BinarySearchFunc(a.histories, name, func(history *keyspaceHistory, name string) int {
+func (a *account) historiesOf(name string) []*History {
+	first, _ := slices.BinarySearchFunc(a.histories, name, func(history *History, name string) int {
 		return strings.Compare(history.id().Name, name)
 	})
 	end := first
@@ -482,8 +482,8 @@ func (a *account) historiesOf(name string) []*keyspaceHistory {
 
 // relist lists the pieces of a history again, because sorting may have moved them. If nothing is
 // left of the history, it stays as it is.
-func (r *Reader) relist(ctx context.Context, history *keyspaceHistory) error {
-	return r.eachKeyspace(ctx, history.id().Name, wholeHistory, func(now *keyspaceHistory) error {
+func (r *Reader) relist(ctx context.Context, history *History) error {
+	return r.eachKeyspace(ctx, history.id().Name, wholeHistory, func(now *History) error {
 		if now.id() == history.id() {
 			*history = *now
 		}

@@ -167,7 +167,7 @@ func TestVerifyFindsLostSnapshots(t *testing.T) {
 		run := &auditRun{view: s.host.View(), stored: map[wire.GroupID]bool{}, ends: map[records.HistoryID]listedEnd{}}
 		run.ends[records.HistoryID{}] = a.groups[wire.MetadataGroup].end()
 		next := newInventory()
-		check(t, run.rememberLost(t.Context(), readerOf(to.bucket, to.timelineID), next, a.recorded))
+		check(t, run.rememberLost(t.Context(), to.reader(), next, a.recorded))
 		if got, want := next.end(records.HistoryID{}), a.recorded.end(records.HistoryID{}); got != want {
 			t.Errorf("the next inventory has the catalog up to %d, want %d", got, want)
 		}
@@ -182,7 +182,7 @@ func TestLatestStateNeedsNoSnapshotOfADeletedGroup(t *testing.T) {
 		id, err := s.host.Admin().CreateGroup(ctx, kv.Kind, nil)
 		check(t, err)
 		c.wait(2 * shipInterval)
-		newest, err := s.saveGroup(ctx, c.openTarget(), id)
+		newest, err := s.saver.saveGroup(ctx, c.openTarget(), id)
 		check(t, err)
 		check(t, s.host.Admin().DeleteGroup(ctx, id))
 		c.wait(2 * shipInterval)
@@ -226,7 +226,7 @@ func TestDeletedKeyspaceIsLostUntilItWouldHaveExpired(t *testing.T) {
 		c.killAll()
 
 		// The marker of the deletion is known only from its intent.
-		_, err := applyRetention(t.Context(), to, s.host.View, retentionTime{time.Now(), time.Now()})
+		_, err := c.retainAt(s, to, retentionTime{time.Now(), time.Now()})
 		check(t, err)
 		c.remove(c.files("keyspaces/a")...)
 		if err := readers["verify"](t.Context(), c.reader(), g); !errors.Is(err, ErrNoMoment) {
@@ -330,8 +330,8 @@ func TestMomentOfALostKeyspaceIsNotThatOfTheOneBefore(t *testing.T) {
 		early := c.putAndShip(g, "before the last base")
 		c.sort()
 		c.putAndShip(g, "v")
-		at, _, _ := s.tracker.position(g)
-		s.beginBase(c.openTarget(), s.node.Store().Lookup(g), at, keepPosition)
+		at, _, _ := s.positions.position(g)
+		s.packer.beginBase(c.openTarget(), s.keyspaces.Store().Lookup(g), at, keepPosition)
 		c.wait(shipInterval)
 		c.sort()
 		c.killAll()
@@ -414,7 +414,7 @@ func TestAuditKeepsAPartThatItCouldNotRead(t *testing.T) {
 		parts, err := listInventory(t.Context(), to.bucket, to.timelineID)
 		check(t, err)
 		to.bucket = withholdingBucket{to.bucket, parts[0].Key}
-		check(t, c.nodes[1].audit(t.Context(), to))
+		check(t, c.nodes[1].auditor.audit(t.Context(), to))
 		_, err = os.Stat(filepath.Join(c.source.URL, parts[0].Key))
 		check(t, err)
 	})

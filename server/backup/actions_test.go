@@ -4,12 +4,13 @@ import (
 	"context"
 	"errors"
 	"path/filepath"
+	"time"
 
 	"flotilla"
 	"flotilla/catalog"
 )
 
-func (c *cluster) audit() { check(c.t, c.nodes[1].audit(c.t.Context(), c.openTarget())) }
+func (c *cluster) audit() { check(c.t, c.nodes[1].auditor.audit(c.t.Context(), c.openTarget())) }
 
 func (c *cluster) openTarget() *target {
 	to, err := c.nodes[1].open(c.nodes[1].host.View().Backup())
@@ -22,7 +23,7 @@ func (c *cluster) openTarget() *target {
 func (c *cluster) auditNow() []string {
 	c.t.Helper()
 	s := c.nodes[1]
-	check(c.t, s.runWork(workAuditing, s.host.View().Backup(), s.audit))
+	check(c.t, s.gate.runWork(workAuditing, s.host.View().Backup(), s.auditor.audit))
 	return c.findings()
 }
 
@@ -54,4 +55,10 @@ func (c *cluster) writeAndExpect(g flotilla.GroupID, value string) recordedState
 	c.wait(shipInterval)
 	c.expect("a", Moment{}, m)
 	return m
+}
+
+// retainAt has the node s apply the retention to a folder as if the time were now.
+func (c *cluster) retainAt(s *Shipper, to *target, now retentionTime) (next time.Time, _ error) {
+	pass := retentionPass{target: to, view: s.host.View, now: now, reportDamage: s.audits.reportDamage}
+	return applyRetention(c.t.Context(), pass)
 }

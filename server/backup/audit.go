@@ -23,12 +23,6 @@ var (
 )
 
 const (
-	// idleAuditInterval is how often the backup's folder in the bucket is audited while the nodes
-	// ship (upload) nothing. While they ship data, it is audited as often as old objects are
-	// deleted (retentionInterval). Shipper.audit explains what an audit is.
-	idleAuditInterval = 24 * time.Hour
-	// markerCheckInterval is how often checkMarker runs between audits, as long as data is shipped.
-	markerCheckInterval = 5 * time.Minute
 	// maxHoles bounds how many holes (runs of missing commands) an audit reports for one keyspace.
 	// resultsPerMessage is how many results fit into one auditMessage.
 	maxHoles          = 32
@@ -78,6 +72,16 @@ func (r *auditResult) isComplete() bool {
 	return !r.Baseless && !slices.ContainsFunc(r.Holes, func(h hole) bool { return h.Needed })
 }
 
+// auditor runs the audits at the coordinator.
+type auditor struct {
+	*Node
+	positions *Positions
+	gate      *Gate
+	registry  *Registry
+	audits    *audits
+	saver     *snapshotSaver
+}
+
 // audit checks that the backup's folder still has everything that the nodes have shipped. Objects
 // can vanish, for example through a lifecycle rule of the bucket. The coordinator, which is the
 // node that maintains the whole folder, runs the audit (DESIGN.md#audits):
@@ -94,9 +98,9 @@ func (r *auditResult) isComplete() bool {
 // The listing serves two more purposes. It yields a new inventory, which is a stored list of
 // objects that saves readers a listing of their own. And it reveals mixtures, which are keyspace
 // names with pieces from two different clusters.
-func (s *Shipper) audit(ctx context.Context, t *target) error {
-	run := s.beginAudit(ctx, t)
-	reader := readerOf(t.bucket, t.timelineID)
+func (a *auditor) audit(ctx context.Context, t *target) error {
+	run := a.beginAudit(ctx, t)
+	reader := t.reader()
 	nextInventory := newInventory()
 	// The new inventory replaces only the inventory objects that exist before the folder is listed.
 	parts, err := listInventory(ctx, t.bucket, t.timelineID)
@@ -106,9 +110,9 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	nextInventory.replaces = parts
 
 	archives, ctx := newArchiveSearch(ctx, t.bucket)
-	run.mixtures.reader = readerOf(t.bucket, t.timelineID)
+	run.mixtures.reader = t.reader()
 	run.formerMixtures.reader = run.mixtures.reader
-	err = reader.eachGroup(ctx, wholeHistory, func(history *keyspaceHistory) error {
+	err = reader.eachGroup(ctx, wholeHistory, func(history *History) error {
 		nextInventory.add(history.pieces...)
 		nextInventory.trim(history.id())
 		e := history.pieces[0].Extent
@@ -117,15 +121,15 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 		if err := archives.removeArchived(ctx, history); err != nil {
 			return err
 		}
-		s.auditHistory(run, t, e, history)
+		a.auditHistory(run, t, e, history)
 		return nil
 	})
 	// If the backup has begun a new series meanwhile, the results are obsolete.
-	if err != nil || s.syncSeries() != t.settings.Series {
+	if err != nil || a.positions.syncSeries() != t.settings.Series {
 		return err
 	}
 
-	if err := run.auditAnchors(ctx, t, &s.jobs.catalogs); err != nil {
+	if err := run.auditAnchors(ctx, t, &a.saver.catalogs); err != nil {
 		return err
 	}
 
@@ -134,7 +138,7 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	if err := cmp.Or(err, uploaded.unreadMarks); err != nil {
 		return err
 	}
-	if err := run.dropPurged(ctx, reader, s.host.View(), nextInventory, uploaded.recorded); err != nil {
+	if err := run.dropPurged(ctx, reader, a.host.View(), nextInventory, uploaded.recorded); err != nil {
 		return err
 	}
 	if err := run.rememberLost(ctx, reader, nextInventory, uploaded.recorded); err != nil {
@@ -149,10 +153,10 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	}
 	// For the node's status, keep the bucket's rules that harm the backup, and what they have
 	// archived.
-	s.audits.lifecycle.Store(&lifecycleReport{t.harmfulRules(ctx), archived})
+	a.audits.lifecycle.Store(&lifecycleReport{harmfulRules(ctx, t), archived})
 
 	mixed := run.mixtures.result(ctx)
-	s.audits.setMixed(mixed)
+	a.audits.setMixed(mixed)
 	// Readers rely on an inventory only if it is marked complete. They must still notice a mixture,
 	// but that shows only in the whole history, and an inventory omits the older objects. So with a
 	// mixture the inventory is not marked, and readers go on listing the folder.
@@ -166,12 +170,12 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 			watermarks.add(records.Watermark{Group: id.Group, To: end.To})
 		}
 	}
-	if s.audits.setIncomplete(incomplete) {
-		s.log.Warn("the bucket has lost objects, which are uploaded again; earlier points in time may no longer be restorable",
+	if a.audits.setIncomplete(incomplete) {
+		a.log.Warn("the bucket has lost objects, which are uploaded again; earlier points in time may no longer be restorable",
 			"of", abbreviateNames(incomplete))
 	}
 	for some := range slices.Chunk(results, resultsPerMessage) {
-		s.broadcastAuditMessage(ctx, auditMessage{Series: t.settings.Series, Results: some})
+		a.audits.broadcastAuditMessage(ctx, auditMessage{Series: t.settings.Series, Results: some})
 	}
 
 	// Store the new inventory and the watermarks, except those of deleted groups that were purged
@@ -180,8 +184,8 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	maps.DeleteFunc(watermarks, func(g flotilla.GroupID, _ records.Watermark) bool {
 		return !run.stored[g] && isDeleted(run.view, g)
 	})
-	_, err = s.register(ctx, t)
-	err = errors.Join(err, nextInventory.store(ctx, t.bucket, t.timelineID), s.putWatermarks(ctx, t, watermarks))
+	_, err = a.registry.register(ctx, t)
+	err = errors.Join(err, nextInventory.store(ctx, t.bucket, t.timelineID), a.putWatermarks(ctx, t, watermarks))
 	if err != nil {
 		return err
 	}
@@ -189,7 +193,7 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	// Delete the intents that the new inventory covers, and the objects that held the previous
 	// watermarks.
 	intents, err := listIntents(ctx, t.bucket, t.timelineID, "")
-	return errors.Join(err, nextInventory.deleteFulfilled(ctx, t, intents), t.bucket.Delete(ctx, uploaded.markKeys))
+	return errors.Join(err, nextInventory.deleteFulfilled(ctx, t.bucket, t.timelineID, intents), t.bucket.Delete(ctx, uploaded.markKeys))
 }
 
 // auditRun is the state of one audit.
@@ -212,20 +216,20 @@ type auditRun struct {
 }
 
 // beginAudit collects the positions of the groups.
-func (s *Shipper) beginAudit(ctx context.Context, t *target) *auditRun {
+func (a *auditor) beginAudit(ctx context.Context, t *target) *auditRun {
 	run := &auditRun{
 		began:   time.Now().UnixMilli(),
-		view:    s.host.View(),
+		view:    a.host.View(),
 		shipped: map[flotilla.GroupID]position{},
 		results: map[flotilla.GroupID]auditResult{},
 		ends:    map[records.HistoryID]listedEnd{},
 		stored:  map[flotilla.GroupID]bool{},
 	}
-	run.latest = s.latestIndexes(ctx)
-	s.fetchAllPositions(ctx, t)
+	run.latest = a.latestIndexes(ctx)
+	a.positions.fetchAllPositions(ctx, t)
 	for g := range run.view.Live() {
 		// Audit the groups that have a position. Skip a successor that has yet to get its name.
-		if at, known, _ := s.tracker.position(g.ID); known && !g.Stage().AwaitsName() {
+		if at, known, _ := a.positions.position(g.ID); known && !g.Stage().AwaitsName() {
 			run.shipped[g.ID] = at
 			// This result stands if the listing has nothing of the group.
 			run.results[g.ID] = auditResult{Group: g.ID, Baseless: true, BaseAt: at.BaseAt}
@@ -235,7 +239,7 @@ func (s *Shipper) beginAudit(ctx context.Context, t *target) *auditRun {
 }
 
 // searchMixtures passes the history of a keyspace to the search that examines its name.
-func (run *auditRun) searchMixtures(ctx context.Context, history *keyspaceHistory) {
+func (run *auditRun) searchMixtures(ctx context.Context, history *History) {
 	name := history.pieces[0].Name
 	if _, exists := run.view.Keyspace(name); exists {
 		run.mixtures.add(ctx, history)
@@ -246,10 +250,10 @@ func (run *auditRun) searchMixtures(ctx context.Context, history *keyspaceHistor
 
 // auditHistory compares a history with its group's position. e is the extent of any piece that the
 // listing has found of it. history itself may have no piece left, if all of them are archived.
-func (s *Shipper) auditHistory(run *auditRun, t *target, e records.Extent, history *keyspaceHistory) {
+func (a *auditor) auditHistory(run *auditRun, t *target, e records.Extent, history *History) {
 	if at, known := run.shipped[e.Group]; known && at.Name == e.Name {
-		history.pieces = slices.DeleteFunc(history.pieces, s.audits.isDamaged)
-		run.results[e.Group] = history.compareWith(at, t)
+		history.pieces = slices.DeleteFunc(history.pieces, a.audits.isDamaged)
+		run.results[e.Group] = compareWithPosition(history, at, t)
 	}
 	run.stored[e.Group] = true
 }
@@ -290,9 +294,9 @@ func (run *auditRun) advanceWatermarks(marks watermarks, mixed []string) (result
 	return results, incomplete
 }
 
-// compareWith returns what the history lacks, given that its group was shipped up to the
+// compareWithPosition returns what the history lacks, given that its group was shipped up to the
 // position at.
-func (history *keyspaceHistory) compareWith(at position, t *target) auditResult {
+func compareWithPosition(history *History, at position, t *target) auditResult {
 	result := auditResult{Group: at.Group, BaseAt: at.BaseAt}
 	// isLatest reports whether a base or snapshot is at least as new as the last that was shipped,
 	// by its time or its index. A group without a name is not a keyspace, and is saved only as
@@ -341,25 +345,25 @@ func (history *keyspaceHistory) compareWith(at position, t *target) auditResult 
 }
 
 // broadcastAuditMessage sends audit results, or a request for an audit, to all reachable nodes.
-func (s *Shipper) broadcastAuditMessage(ctx context.Context, message auditMessage) {
+func (a *audits) broadcastAuditMessage(ctx context.Context, message auditMessage) {
 	ctx, cancel := context.WithTimeout(ctx, gossipTimeout)
 	defer cancel()
-	auditService.Gather(ctx, s.host, s.host.Reached(), message)
+	auditService.Gather(ctx, a.host, a.host.Reached(), message)
 }
 
 // serveAudit handles an auditMessage. If a result shows that something is missing, and this node
 // has a replica of that group, the node's next round of shipping examines the group (markPending).
-func (s *Shipper) serveAudit(_ context.Context, _ flotilla.NodeID, message auditMessage) (none peerrpc.None, _ error) {
-	if message.Series != s.syncSeries() {
+func (a *audits) serveAudit(_ context.Context, _ flotilla.NodeID, message auditMessage) (none peerrpc.None, _ error) {
+	if message.Series != a.positions.syncSeries() {
 		return none, nil
 	}
-	if message.Wanted && s.isCoordinator() {
-		s.audits.wanted.Store(true)
+	if message.Wanted && a.isCoordinator() {
+		a.wanted.Store(true)
 	}
 	for _, r := range message.Results {
-		s.audits.record(r)
-		if r.asksForWork() && s.node.Store().Lookup(r.Group) != nil {
-			s.tracker.markPending(r.Group, time.Now().UnixMilli())
+		a.record(r)
+		if r.asksForWork() && a.keyspaces.Store().Lookup(r.Group) != nil {
+			a.positions.markPending(r.Group, time.Now().UnixMilli())
 		}
 	}
 	return none, nil
@@ -378,13 +382,13 @@ type replicaProgress struct {
 	Leads          bool
 }
 
-func (s *Shipper) serveProgress(context.Context, flotilla.NodeID, peerrpc.None) (all progressReply, _ error) {
-	for _, r := range s.host.Replicas() {
-		m := s.node.Store().Lookup(r.ID)
-		if m != nil && r.Err == nil && slices.Contains(r.Voters, s.host.NodeID()) {
+func (a *auditor) serveProgress(context.Context, flotilla.NodeID, peerrpc.None) (all progressReply, _ error) {
+	for _, r := range a.host.Replicas() {
+		m := a.keyspaces.Store().Lookup(r.ID)
+		if m != nil && r.Err == nil && slices.Contains(r.Voters, a.host.NodeID()) {
 			latest, _ := m.Latest()
 			isSteady := r.Asleep || r.SteadyTicks >= steadyTicks
-			leads := s.node.LeadsUpToDate(&r) && isSteady
+			leads := a.keyspaces.LeadsUpToDate(&r) && isSteady
 			all.Of = append(all.Of, replicaProgress{r.ID, r.Term, r.Commit, latest, leads})
 		}
 	}
@@ -394,12 +398,12 @@ func (s *Shipper) serveProgress(context.Context, flotilla.NodeID, peerrpc.None) 
 // latestIndexes returns the index of each keyspace's last command. It includes a keyspace only if a
 // majority of the voters report the leader's term and commit index, because a node that claims to
 // lead may have been deposed. Unlike a linearizable read, this wakes no sleeping group.
-func (s *Shipper) latestIndexes(ctx context.Context) map[flotilla.GroupID]flotilla.Index {
+func (a *auditor) latestIndexes(ctx context.Context) map[flotilla.GroupID]flotilla.Index {
 	ctx, cancel := context.WithTimeout(ctx, shipInterval)
 	defer cancel()
 	var leaders []replicaProgress
 	votes := map[replicaProgress]int{}
-	for _, all := range progressService.Gather(ctx, s.host, s.host.Reached(), peerrpc.None{}) {
+	for _, all := range progressService.Gather(ctx, a.host, a.host.Reached(), peerrpc.None{}) {
 		for _, r := range all.Of {
 			votes[replicaProgress{Group: r.Group, Term: r.Term, Commit: r.Commit}]++
 			if r.Leads {
@@ -410,7 +414,7 @@ func (s *Shipper) latestIndexes(ctx context.Context) map[flotilla.GroupID]flotil
 
 	latest := map[flotilla.GroupID]flotilla.Index{}
 	for _, r := range leaders {
-		g, _ := s.host.View().FindGroup(r.Group)
+		g, _ := a.host.View().FindGroup(r.Group)
 		if 2*votes[replicaProgress{Group: r.Group, Term: r.Term, Commit: r.Commit}] > len(g.Members.Voters) {
 			latest[r.Group] = r.Latest
 		}
@@ -431,20 +435,20 @@ var errIncomplete = errors.New("the folder is incomplete")
 // auditIfDue runs an audit if one is due. That is after interval if anything was shipped, and after
 // idleAuditInterval otherwise. It also audits when the operator or checkMarker has asked for that.
 // Between audits it runs checkMarker, provided that the last audit has succeeded.
-func (s *Shipper) auditIfDue(schedule *auditSchedule, settings catalog.Backup, interval time.Duration) {
-	shipments := s.shipments.Load()
-	wanted := s.audits.wanted.Swap(false)
+func (a *auditor) auditIfDue(schedule *auditSchedule, settings catalog.Backup, interval time.Duration) {
+	shipments := a.positions.shipments.Load()
+	wanted := a.audits.wanted.Swap(false)
 	due := wanted || schedule.due(interval, shipments) || time.Since(schedule.last) >= idleAuditInterval
 	if !due {
 		if schedule.done && schedule.checkMarker.due(markerCheckInterval, shipments) {
-			schedule.checkMarker.finish(shipments, s.runWork(workAuditing, settings, s.checkMarker))
+			schedule.checkMarker.finish(shipments, a.gate.runWork(workAuditing, settings, a.checkMarker))
 		}
 		return
 	}
 
 	schedule.checkMarker.finish(shipments, nil)
-	err := s.runWork(workAuditing, settings, s.audit)
-	if err == nil && len(s.audits.incompleteGroups()) > 0 {
+	err := a.gate.runWork(workAuditing, settings, a.audit)
+	if err == nil && len(a.audits.incompleteGroups()) > 0 {
 		err = errIncomplete
 	}
 	schedule.finish(shipments, err)
@@ -457,10 +461,10 @@ func (s *Shipper) auditIfDue(schedule *auditSchedule, settings catalog.Backup, i
 // entry is gone, which are the two small objects by which readers find this backup in the bucket.
 // They are its oldest objects, so a rule that expires objects removes them first. register looks
 // for them, and stores them again if they are missing.
-func (s *Shipper) checkMarker(ctx context.Context, t *target) error {
-	missing, err := s.register(ctx, t)
+func (a *auditor) checkMarker(ctx context.Context, t *target) error {
+	missing, err := a.registry.register(ctx, t)
 	if missing {
-		s.audits.wanted.Store(true)
+		a.audits.wanted.Store(true)
 	}
 	return err
 }

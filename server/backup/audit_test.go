@@ -37,7 +37,7 @@ func TestEmptiedBucketIsReportedAndFilledAgain(t *testing.T) {
 			warned = warned || slices.Contains(c.findings(), "backup_incomplete")
 		}
 
-		f := c.leader(g).keyspaceStatus(g)
+		f := c.leader(g).reporter.keyspaceStatus(g)
 		if !warned || c.findings() != nil || !f.Whole.After(emptied) || f.Error != "" {
 			t.Errorf("warned: %v, and now %v with %+v", warned, c.findings(), f)
 		}

@@ -41,7 +41,7 @@ func TestLostChangesAreShippedAgainFromTheLog(t *testing.T) {
 
 		c.remove(changes[0])
 		c.configure(catalog.Backup{})
-		f := c.nodes[1].keyspaceStatus(spans[0].Group)
+		f := c.nodes[1].reporter.keyspaceStatus(spans[0].Group)
 		if f.Error == "" || !slices.Contains(c.findings(), "backup_incomplete") {
 			t.Errorf("until the next audit, the keyspace has %+v, and the status %v", f, c.findings())
 		}
@@ -91,7 +91,7 @@ func TestStoppedBackupIsCompleteOnlyUntilThen(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")
 		last := c.apply(g, put("k", "1", 0))
-		check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{}))
+		check(t, c.nodes[1].configurer.Configure(t.Context(), catalog.Backup{}))
 		stopped, unshipped := time.Now(), c.apply(g, put("k", "2", 0))
 		c.expect("a", Moment{}, last)
 		if c.complete("a").After(stopped) {
@@ -141,13 +141,13 @@ func TestFollowerShipsWhatTheLeadersLogLacks(t *testing.T) {
 		c.setBucketUp(false)
 		first := c.apply(g, put("k", "1", 0))
 		// node 1 keeps no log for the backup, like one that is rebuilt from a snapshot
-		s.tracker.setPendingBase(g, 1<<30, true)
+		s.positions.setPendingBase(g, 1<<30, true)
 		for range 16 {
 			c.apply(g, put("k", strings.Repeat("v", 32<<10), 0))
 		}
 
-		s.tracker.setPendingBase(g, 0, false)
-		at, _, _ := s.tracker.position(g)
+		s.positions.setPendingBase(g, 0, false)
+		at, _, _ := s.positions.position(g)
 		_, _, err := s.host.Group(g).Commands(at.Index, at.Index+1, 1)
 		if !errors.Is(err, flotilla.ErrCompacted) {
 			t.Fatalf("node 1 still has its log: %v", err)

@@ -39,7 +39,7 @@ const (
 // as the settings allow so long an interval.
 const snapshotRate = 100 << 10
 
-// jobs tracks the uploads that run in the background. A group has at most one such job.
+// uploadJobs tracks the uploads that run in the background. A group has at most one such job.
 //
 // The Shipper uploads (ships) new data to the backup's bucket in short periodic rounds. Two kinds
 // of objects are too large for a round, and get a job: the base of a large keyspace, which is a
@@ -54,11 +54,26 @@ const snapshotRate = 100 << 10
 //     base or snapshot is missing.
 //   - A parent hash is stored with an object, so that objects of different histories are not
 //     combined.
-type jobs struct {
+type uploadJobs struct {
+	*Node
+
 	mu      sync.Mutex
 	running map[flotilla.GroupID]bool
 	// failed has the time at which a group's last job has failed.
 	failed map[flotilla.GroupID]time.Time
+}
+
+// snapshotSaver uploads snapshots of the catalog and of the other groups that are not keyspaces.
+type snapshotSaver struct {
+	*Node
+	positions  *Positions
+	forks      *forkDetector
+	reconciler *Reconciler
+	audits     *audits
+	uploadJobs *uploadJobs
+	rewrites   *rewrites
+
+	mu sync.Mutex
 	// savedBytes has the size of the last snapshot that this node has saved of a group.
 	savedBytes map[flotilla.GroupID]int64
 	// lastCatalog is the catalog that this node knows to be saved, or nil. lastCatalogSeries is the
@@ -71,49 +86,49 @@ type jobs struct {
 	hurried  sync.Map
 }
 
-func (j *jobs) has(g flotilla.GroupID) bool {
+func (j *uploadJobs) has(g flotilla.GroupID) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.running[g]
 }
 
-func (j *jobs) setSavedBytes(g flotilla.GroupID, size int64) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	if j.savedBytes == nil {
-		j.savedBytes = map[flotilla.GroupID]int64{}
+func (s *snapshotSaver) setSavedBytes(g flotilla.GroupID, size int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.savedBytes == nil {
+		s.savedBytes = map[flotilla.GroupID]int64{}
 	}
-	j.savedBytes[g] = size
+	s.savedBytes[g] = size
 }
 
 // saveInterval returns the time between two snapshots of the group g, if it keeps changing. Each is
 // a full copy, so a larger group waits longer.
-func (j *jobs) saveInterval(g flotilla.GroupID, settings catalog.Backup) time.Duration {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	seconds := min(j.savedBytes[g]/snapshotRate, settings.EverySeconds)
+func (s *snapshotSaver) saveInterval(g flotilla.GroupID, settings catalog.Backup) time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	seconds := min(s.savedBytes[g]/snapshotRate, settings.EverySeconds)
 	return max(time.Duration(seconds)*time.Second, MinEvery)
 }
 
-func (j *jobs) setLastCatalog(view *catalog.View, series uint64) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.lastCatalog, j.lastCatalogSeries = view, series
+func (s *snapshotSaver) setLastCatalog(view *catalog.View, series uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.lastCatalog, s.lastCatalogSeries = view, series
 }
 
 // lastCatalogOf returns the catalog that this node knows to be saved in a series, or nil.
-func (j *jobs) lastCatalogOf(series uint64) *catalog.View {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	if j.lastCatalogSeries != series {
+func (s *snapshotSaver) lastCatalogOf(series uint64) *catalog.View {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.lastCatalogSeries != series {
 		return nil
 	}
-	return j.lastCatalog
+	return s.lastCatalog
 }
 
 // areIdle reports whether no job runs, and none is about to be retried. A failed job is retried
 // after jobBackoff. If twice that time has passed without a retry, the job is not needed any more.
-func (j *jobs) areIdle() bool {
+func (j *uploadJobs) areIdle() bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	for _, at := range j.failed {
@@ -129,8 +144,7 @@ func (j *jobs) areIdle() bool {
 //
 // It does nothing if g has a job already. Unless g is group 0, it also does nothing if g's last job
 // has just failed, or if too many jobs run. The next round then tries again.
-func (s *Shipper) beginJob(g flotilla.GroupID, work string, timeout time.Duration, do func(context.Context) error) {
-	j := &s.jobs
+func (j *uploadJobs) beginJob(g flotilla.GroupID, work string, timeout time.Duration, do func(context.Context) error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.running == nil {
@@ -146,12 +160,12 @@ func (s *Shipper) beginJob(g flotilla.GroupID, work string, timeout time.Duratio
 	maps.DeleteFunc(j.failed, func(_ flotilla.GroupID, at time.Time) bool {
 		return time.Since(at) >= jobBackoff
 	})
-	s.tasks.Go(func() {
-		ctx, cancel := context.WithTimeout(s.ctx, timeout)
+	j.tasks.Go(func() {
+		ctx, cancel := context.WithTimeout(j.ctx, timeout)
 		defer cancel()
-		err := s.guard.Attempt(g, work, func() error { return do(ctx) })
-		if s.ctx.Err() == nil {
-			s.workErrors.record(work, err)
+		err := j.guard.Attempt(g, work, func() error { return do(ctx) })
+		if j.ctx.Err() == nil {
+			j.workErrors.record(work, err)
 		}
 		j.mu.Lock()
 		defer j.mu.Unlock()
@@ -169,9 +183,9 @@ func (s *Shipper) beginJob(g flotilla.GroupID, work string, timeout time.Duratio
 // at is the keyspace's current position. If restart is set, the position moves to the base, and
 // shipping goes on with the changes after the base. Otherwise shipping goes on from at, so that the
 // backup's history has no gap.
-func (s *Shipper) beginBase(t *target, m *mvcc.Machine, at position, restart bool) {
+func (pk *packer) beginBase(t *target, m *mvcc.Machine, at position, restart bool) {
 	timeout := jobTimeout + time.Duration(m.Summary().Size/slowestUpload)*time.Second
-	s.beginJob(at.Group, workBases, timeout, func(ctx context.Context) error {
+	pk.uploadJobs.beginJob(at.Group, workBases, timeout, func(ctx context.Context) error {
 		capture, err := m.Capture()
 		if err != nil {
 			return nil // The replica has left or failed, which is not a failure of the backup.
@@ -180,24 +194,24 @@ func (s *Shipper) beginBase(t *target, m *mvcc.Machine, at position, restart boo
 
 		// capture is a fixed state of the keyspace. e is the extent of its base, and after is the
 		// keyspace's position once the base is stored.
-		e, after := s.baseOf(capture, at, restart)
+		e, after := pk.baseOf(capture, at, restart)
 		if restart {
 			// The changes after the base will be shipped from the Raft log. So keep the log from
 			// the base's index on while the upload lasts.
-			s.tracker.setPendingBase(at.Group, capture.Index, true)
-			defer s.tracker.setPendingBase(at.Group, 0, false)
+			pk.positions.setPendingBase(at.Group, capture.Index, true)
+			defer pk.positions.setPendingBase(at.Group, 0, false)
 		}
 
 		err = t.putPiece(ctx, e, func(w *records.ObjectWriter) error {
-			return w.Add(e, s.tiesOfBase(e), func(to io.Writer) error {
-				_, err := capture.WriteTo(s.node.Tenant(at.Group).Share.Writer(ctx, to))
+			return w.Add(e, pk.tiesOfBase(e), func(to io.Writer) error {
+				_, err := capture.WriteTo(pk.keyspaces.Tenant(at.Group).Share.Writer(ctx, to))
 				return err
 			})
 		})
 		if err != nil {
 			return fmt.Errorf("keyspace %s: %w", at.Name, err)
 		}
-		s.announce(ctx, t, []position{after})
+		pk.positions.announce(ctx, t, []position{after})
 		return nil
 	})
 }
@@ -210,11 +224,11 @@ func (s *Shipper) beginBase(t *target, m *mvcc.Machine, at position, restart boo
 //
 // A node that does not have one of these duties records a nil error for it, which clears an earlier
 // failure.
-func (s *Shipper) saveOtherGroups(t *target, view *catalog.View) {
+func (s *snapshotSaver) saveOtherGroups(t *target, view *catalog.View) {
 	if !s.isCoordinator() {
 		s.workErrors.record(workCatalog, nil)
-		s.jobs.setLastCatalog(nil, 0) // Another coordinator may save another catalog meanwhile.
-		s.jobs.catalogs.forget()
+		s.setLastCatalog(nil, 0) // Another coordinator may save another catalog meanwhile.
+		s.catalogs.forget()
 	} else if s.maySaveCatalog(view) {
 		s.saveCatalog(t, view)
 	}
@@ -227,21 +241,21 @@ func (s *Shipper) saveOtherGroups(t *target, view *catalog.View) {
 		}
 		r, _ := s.host.Replica(g.ID)
 		// A group is unverified until its log is known to agree with what the backup has of it.
-		if r.Leader != s.host.NodeID() || r.Err != nil || s.isUnverified(g.ID) {
+		if r.Leader != s.host.NodeID() || r.Err != nil || s.forks.isUnverified(g.ID) {
 			continue
 		}
 		leads = true
-		at, known, _ := s.tracker.position(g.ID)
+		at, known, _ := s.positions.position(g.ID)
 		// The group was never saved, or an audit of the bucket has not found its snapshot.
 		missing := !known || s.audits.of(g.ID).Baseless
 		// Entries without a command, as after an election, lose nothing by waiting.
 		interval := time.Duration(t.settings.EverySeconds) * time.Second
 		if inside.Group(s.host.Group(g.ID)).LastCommand() > at.Index {
-			interval = s.jobs.saveInterval(g.ID, t.settings)
+			interval = s.saveInterval(g.ID, t.settings)
 		}
-		_, isHurried := s.jobs.hurried.LoadAndDelete(g.ID)
+		_, isHurried := s.hurried.LoadAndDelete(g.ID)
 		if missing || (r.Applied > at.Index && (isHurried || at.snapshotOlderThan(interval))) {
-			s.beginJob(g.ID, workSnapshots, snapshotTimeout, func(ctx context.Context) error {
+			s.uploadJobs.beginJob(g.ID, workSnapshots, snapshotTimeout, func(ctx context.Context) error {
 				_, err := s.saveGroup(ctx, t, g.ID)
 				return err
 			})
@@ -268,42 +282,41 @@ func (p position) snapshotOlderThan(age time.Duration) bool {
 // saveCatalog starts a job that saves the catalog. It does nothing if this node has saved an
 // equivalent catalog, unless an audit of the bucket has found that one missing, or it must be
 // replaced by a whole one.
-func (s *Shipper) saveCatalog(t *target, view *catalog.View) {
-	j := &s.jobs
-	j.mu.Lock()
-	tookOver := j.lastCatalog == nil
-	current := !tookOver && j.lastCatalogSeries == t.settings.Series && !catalogsDiffer(j.lastCatalog, view)
+func (s *snapshotSaver) saveCatalog(t *target, view *catalog.View) {
+	s.mu.Lock()
+	tookOver := s.lastCatalog == nil
+	current := !tookOver && s.lastCatalogSeries == t.settings.Series && !catalogsDiffer(s.lastCatalog, view)
 	if current {
-		j.lastCatalog = view // The next comparison is cheaper against a recent view.
+		s.lastCatalog = view // The next comparison is cheaper against a recent view.
 	}
 
-	j.mu.Unlock()
+	s.mu.Unlock()
 	lost := s.audits.of(wire.MetadataGroup).Baseless
-	if _, isWholeDue := j.catalogs.dueIndex(t); current && !lost && !isWholeDue {
+	if _, isWholeDue := s.catalogs.dueIndex(t); current && !lost && !isWholeDue {
 		return
 	}
 
 	// The audit checks only groups that have a position, which saving gives to group 0.
-	_, audited, _ := s.tracker.position(wire.MetadataGroup)
+	_, audited, _ := s.positions.position(wire.MetadataGroup)
 	mayBeSaved := tookOver && audited && !lost
-	s.beginJob(wire.MetadataGroup, workCatalog, jobTimeout, func(ctx context.Context) error {
+	s.uploadJobs.beginJob(wire.MetadataGroup, workCatalog, jobTimeout, func(ctx context.Context) error {
 		isSaved := false
 		if mayBeSaved {
-			newest, found := t.findCatalog(ctx, view)
-			isSaved = found && j.catalogs.takeOver(ctx, t, newest)
+			newest, found := findCatalog(ctx, t, view)
+			isSaved = found && s.catalogs.takeOver(ctx, t, newest)
 		}
 		if !isSaved {
 			if err := s.uploadCatalog(ctx, t, view); err != nil {
 				return err
 			}
 		}
-		j.setLastCatalog(view, t.settings.Series)
+		s.setLastCatalog(view, t.settings.Series)
 		return nil
 	})
 }
 
 // uploadCatalog saves the catalog, which is view or a later one, and then its digest.
-func (s *Shipper) uploadCatalog(ctx context.Context, t *target, view *catalog.View) error {
+func (s *snapshotSaver) uploadCatalog(ctx context.Context, t *target, view *catalog.View) error {
 	if !s.leads(wire.MetadataGroup) {
 		// If group 0 has no leader, save the newest reachable catalog rather than fail.
 		ctx = catalogsync.WithMode(ctx, catalogsync.BestEffort)
@@ -316,8 +329,8 @@ func (s *Shipper) uploadCatalog(ctx context.Context, t *target, view *catalog.Vi
 	holdsView := !catalogsDiffer(view, s.host.View())
 	if holdsView {
 		// Without the digest, the next coordinator merely saves the catalog again.
-		s.rewrite(ctx, t, workDigest, func(ctx context.Context, t *target) error {
-			return t.putCatalogDigest(ctx, key, view)
+		s.rewrites.rewrite(ctx, t, workDigest, func(ctx context.Context, t *target) error {
+			return putCatalogDigest(ctx, t, key, view)
 		})
 	}
 	return nil
@@ -351,7 +364,7 @@ func catalogsDiffer(was, now *catalog.View) bool {
 // saveGroup uploads a snapshot of a group, and returns its key. That key must be chosen before the
 // snapshot is made, but the snapshot's log index is known only afterwards. So the key has the index
 // that was applied just before.
-func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID) (key string, err error) {
+func (s *snapshotSaver) saveGroup(ctx context.Context, t *target, id flotilla.GroupID) (key string, err error) {
 	// The keys order the catalogs. A node that has just restarted would choose one from its old
 	// state, and then store the present state under it. Settings brings its catalog up to date.
 	if id == wire.MetadataGroup {
@@ -385,21 +398,21 @@ func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID)
 		var file bytes.Buffer
 		err = export(&file)
 		if err == nil {
-			key, err = s.jobs.catalogs.put(ctx, t, s.host.View().Level(), e, tied, file.Bytes())
+			key, err = s.catalogs.put(ctx, t, s.host.View().Level(), e, tied, file.Bytes())
 		}
 	}
 	if err != nil {
 		return "", fmt.Errorf("group %d: %w", id, err)
 	}
-	s.jobs.setSavedBytes(id, size)
+	s.setSavedBytes(id, size)
 	s.audits.clearWork(id)
-	s.announce(ctx, t, []position{after})
+	s.positions.announce(ctx, t, []position{after})
 	return key, nil
 }
 
 // parentOfCatalog returns the parent hash for the next catalog.
-func (s *Shipper) parentOfCatalog() records.ParentHash {
-	saved, _, _ := s.tracker.position(wire.MetadataGroup)
+func (s *snapshotSaver) parentOfCatalog() records.ParentHash {
+	saved, _, _ := s.positions.position(wire.MetadataGroup)
 	return records.ParentHashAfterCatalog(saved.Index)
 }
 
@@ -409,13 +422,13 @@ func (s *Shipper) parentOfCatalog() records.ParentHash {
 //
 // An unchanged catalog that ends a run keeps the index of the diff that it replaces, and sorts
 // after that by its time. View.Applied would count the command of each election since.
-func (s *Shipper) catalogIndex(t *target, applied wire.Index) wire.Index {
-	view, last := s.host.View(), s.jobs.lastCatalogOf(t.settings.Series)
-	newest, isDue := s.jobs.catalogs.dueIndex(t)
+func (s *snapshotSaver) catalogIndex(t *target, applied wire.Index) wire.Index {
+	view, last := s.host.View(), s.lastCatalogOf(t.settings.Series)
+	newest, isDue := s.catalogs.dueIndex(t)
 	if isDue && last != nil && !catalogsDiffer(last, view) {
 		return newest
 	}
-	saved, _, _ := s.tracker.position(wire.MetadataGroup)
+	saved, _, _ := s.positions.position(wire.MetadataGroup)
 	if view.Applied > saved.Index {
 		return view.Applied
 	}

@@ -24,7 +24,7 @@ func TestAGroupOfKVIsSavedInProportionToItsSize(t *testing.T) {
 		expectSaved := func(index wire.Index, after time.Duration, want bool) {
 			t.Helper()
 			c.wait(after)
-			newest, err := c.reader().newestSnapshots(t.Context())
+			newest, err := newestSnapshots(t.Context(), c.reader())
 			if err != nil || (newest[1].To >= index) != want {
 				t.Errorf("%v later, the backup reaches %d of %d: %v", after, newest[1].To, index, err)
 			}

@@ -71,7 +71,7 @@ func TestReadersReportNoLossBesideAChange(t *testing.T) {
 				return err
 			},
 			"a sorting": func(r *Reader) error {
-				return s.sortPacks(t.Context(), &target{timelineID: r.timelineID, bucket: r.bucket})
+				return s.sorter.sortPacks(t.Context(), &target{timelineID: r.timelineID, bucket: r.bucket})
 			},
 		}
 		for what, change := range changes {

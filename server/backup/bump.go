@@ -42,7 +42,7 @@ func (r *Reader) LastRevisions(ctx context.Context, name string) (map[string][]r
 	return lastRevisions(a.histories), nil
 }
 
-func lastRevisions(histories []*keyspaceHistory) map[string][]revisions.Seen {
+func lastRevisions(histories []*History) map[string][]revisions.Seen {
 	seen := map[string][]revisions.Seen{}
 	for _, history := range histories {
 		for _, span := range history.spans() {

@@ -75,7 +75,7 @@ func (c *cluster) elect() {
 func (c *cluster) expectNoLoss() {
 	c.t.Helper()
 	leader := c.catalogLeader()
-	check(c.t, leader.runWork(workAuditing, leader.host.View().Backup(), leader.audit))
+	check(c.t, leader.gate.runWork(workAuditing, leader.host.View().Backup(), leader.auditor.audit))
 	for id, s := range c.nodes {
 		if losses := s.audits.losses.Load(); losses > 0 {
 			c.t.Errorf("node %d has reported %d losses", id, losses)
@@ -141,7 +141,7 @@ func TestRecoveryAfterTheEndOfARunKeepsTheTimeline(t *testing.T) {
 				c.start(3)
 				c.recoverWithout([]flotilla.NodeID{1, 2})
 				s := c.nodes[3]
-				if view := s.host.View(); view.Backup().Timeline != "" || !s.isReconciled(view) {
+				if view := s.host.View(); view.Backup().Timeline != "" || !s.reconciler.isReconciled(view) {
 					t.Errorf("the backup is in life %q, with the findings %v", view.Backup().Timeline, c.findings())
 				}
 			})

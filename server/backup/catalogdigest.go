@@ -37,7 +37,7 @@ func catalogDigest(key string, view *catalog.View) ([]byte, error) {
 }
 
 // putCatalogDigest records that the snapshot under key holds the catalog view.
-func (t *target) putCatalogDigest(ctx context.Context, key string, view *catalog.View) error {
+func putCatalogDigest(ctx context.Context, t *target, key string, view *catalog.View) error {
 	digest, err := catalogDigest(key, view)
 	if err != nil {
 		return err
@@ -47,12 +47,12 @@ func (t *target) putCatalogDigest(ctx context.Context, key string, view *catalog
 
 // findCatalog returns the newest saved catalog, if its object is known to be intact, and to hold
 // view. It reports false after any error, because saving the catalog again is always safe.
-func (t *target) findCatalog(ctx context.Context, view *catalog.View) (_ piece, found bool) {
-	stored, err := fetch(ctx, t.bucket, records.CatalogDigestKey(t.timelineID), 0, sha256.Size)
+func findCatalog(ctx context.Context, t *target, view *catalog.View) (_ piece, found bool) {
+	stored, err := Fetch(ctx, t.bucket, records.CatalogDigestKey(t.timelineID), 0, sha256.Size)
 	if err != nil {
 		return piece{}, false
 	}
-	r := readerOf(t.bucket, t.timelineID)
+	r := t.reader()
 	newest, found, err := r.newestSnapshot(ctx, wire.MetadataGroup)
 	if err != nil || !found {
 		return piece{}, false

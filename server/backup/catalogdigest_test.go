@@ -40,7 +40,7 @@ func TestRecoveryThatLosesNothingKeepsTheTimeline(t *testing.T) {
 		c.recoverWithout(gone)
 
 		s := c.nodes[survivor]
-		if view := s.host.View(); view.Backup().Timeline != "" || !s.isReconciled(view) || c.findings() != nil {
+		if view := s.host.View(); view.Backup().Timeline != "" || !s.reconciler.isReconciled(view) || c.findings() != nil {
 			t.Errorf("the backup is in life %q, with the findings %v", view.Backup().Timeline, c.findings())
 		}
 		c.expect("a", Moment{Time: early.time}, early)
@@ -54,7 +54,7 @@ func TestCatalogIsSavedAgainUnlessTheNewestIsTheSame(t *testing.T) {
 		for name, outdate := range map[string]func(context.Context) error{
 			"a change": func(ctx context.Context) error { return inside.Admin(s.host).SetKeyspaceOpen(ctx, "a", true) },
 			"a snapshot without a digest": func(ctx context.Context) error {
-				_, err := s.saveGroup(ctx, to, wire.MetadataGroup)
+				_, err := s.saver.saveGroup(ctx, to, wire.MetadataGroup)
 				return err
 			},
 			"damage": func(ctx context.Context) error {
@@ -67,13 +67,13 @@ func TestCatalogIsSavedAgainUnlessTheNewestIsTheSame(t *testing.T) {
 			},
 		} {
 			c.wait(time.Second)
-			check(t, s.uploadCatalog(ctx, to, s.host.View()))
-			if _, found := to.findCatalog(ctx, s.host.View()); !found {
+			check(t, s.saver.uploadCatalog(ctx, to, s.host.View()))
+			if _, found := findCatalog(ctx, to, s.host.View()); !found {
 				t.Fatal("the catalog is not recognized")
 			}
 			c.wait(time.Millisecond)
 			check(t, outdate(ctx))
-			if _, found := to.findCatalog(ctx, s.host.View()); found {
+			if _, found := findCatalog(ctx, to, s.host.View()); found {
 				t.Errorf("the catalog counts as saved after %s", name)
 			}
 		}

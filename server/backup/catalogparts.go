@@ -136,6 +136,10 @@ type readAnchorResult struct {
 	err  error
 }
 
+// maxAnchors is how many catalogs a diff builds on at most, directly or not. Each costs a reader one
+// download, and the coordinator the memory for one catalog.
+const maxAnchors = 3
+
 // readAnchor returns the file on which diff builds. It remembers the anchors that were used last,
 // because neighbouring catalogs share theirs. That includes the faults, or else a search for the
 // last usable catalog would download a damaged anchor for each diff of its run.

@@ -18,9 +18,6 @@ const (
 	// minDiffedBytes is the size from which a catalog is saved as a diff. A smaller one takes about
 	// as much as a diff does with its share of the anchors.
 	minDiffedBytes = 4 << 10
-	// maxAnchors is how many catalogs a diff builds on at most, directly or not. Each costs a
-	// reader one download, and the coordinator the memory for one catalog.
-	maxAnchors = 3
 )
 
 // catalogWriter decides whether a catalog is saved whole or as a diff, and uploads it
@@ -99,7 +96,7 @@ func (w *catalogWriter) takeOver(ctx context.Context, t *target, newest piece) b
 	// The job must have time left to save the catalog instead.
 	ctx, cancel := context.WithTimeout(ctx, jobTimeout/2)
 	defer cancel()
-	r := readerOf(t.bucket, t.timelineID)
+	r := t.reader()
 	snapshots, err := r.listPieces(ctx, []string{records.WholeCatalogPrefix(t.timelineID, newest.From)})
 	if err == nil && len(snapshots) == 0 {
 		// A directory lists nothing for a part of a name.
@@ -131,7 +128,7 @@ func (w *catalogWriter) checkAnchors(ctx context.Context, t *target) (intact boo
 	if !run.belongsTo(t) || (!run.hasDiffs && run.isOver(t, time.Now().UnixMilli())) {
 		return true, nil
 	}
-	r := readerOf(t.bucket, t.timelineID)
+	r := t.reader()
 	for _, o := range objectsOf(run.anchors) {
 		if intact, err := r.isIntact(ctx, o); err != nil {
 			return false, err
@@ -234,7 +231,7 @@ func (run *catalogRun) anchorsFor(ctx context.Context, t *target, e records.Exte
 	// audit. The last byte shows that an object is there, and is neither cut off nor archived.
 	objects := objectsOf(anchors)
 	err := listConcurrently(ctx, len(objects), fetchesAtOnce, func(ctx context.Context, i int) error {
-		_, err := fetch(ctx, t.bucket, objects[i].Key, objects[i].Size-1, 1)
+		_, err := Fetch(ctx, t.bucket, objects[i].Key, objects[i].Size-1, 1)
 		return err
 	})
 	if err != nil {

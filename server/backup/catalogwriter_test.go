@@ -188,13 +188,13 @@ func TestCatalogWithoutItsAnchorIsRefusedByName(t *testing.T) {
 func TestRetentionKeepsWhatCatalogsBuildOn(t *testing.T) {
 	// Each catalog is at the index and the day of its position, and its run begins at from.
 	from := []wire.Index{1: 1, 2: 1, 3: 1, 4: 4, 5: 4, 6: 4, 7: 4, 8: 4, 9: 0}
-	var history keyspaceHistory
+	var history History
 	for to := 1; to < len(from); to++ {
 		history.pieces = append(history.pieces, snapshotAt(from[to], wire.Index(to), int64(to)*dayMillis))
 	}
 	// A catalog's own time is up three days after its position.
 	for day, want := range map[int64]int{4: 0, 5: 0, 6: 3, 7: 3, 9: 3, 10: 3, 11: 8, 99: 8} {
-		if expired, _ := history.expired(false, day*dayMillis, dayMillis); len(expired) != want {
+		if expired, _ := expiredPieces(&history, false, day*dayMillis, dayMillis); len(expired) != want {
 			t.Errorf("on day %d, %d catalogs expire, want %d", day, len(expired), want)
 		}
 	}
@@ -205,11 +205,11 @@ func TestRunExpiresWithinTwiceTheRetention(t *testing.T) {
 	const day = 24 * time.Hour
 	for _, keep := range []time.Duration{MinKeep, time.Hour, day, 32 * time.Hour, 2 * day, 30 * day} {
 		end := runLength(keep).Milliseconds()
-		history := keyspaceHistory{[]piece{
+		history := History{[]piece{
 			snapshotAt(1, 1, 0), snapshotAt(1, 2, 0),
 			snapshotAt(2, 2, end), snapshotAt(2, 3, end),
 		}}
-		if expired, _ := history.expired(false, 2*keep.Milliseconds(), keep.Milliseconds()); len(expired) != 2 {
+		if expired, _ := expiredPieces(&history, false, 2*keep.Milliseconds(), keep.Milliseconds()); len(expired) != 2 {
 			t.Errorf("with a retention of %v, %d catalogs expire, want the 2 of the first run", keep, len(expired))
 		}
 	}

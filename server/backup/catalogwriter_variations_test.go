@@ -143,7 +143,7 @@ func TestLastRunOfAnIdleClusterExpires(t *testing.T) {
 
 				for later := time.Duration(0); later <= 2*keep; later += keep / 40 {
 					at := time.Now().Add(later)
-					_, err := applyRetention(t.Context(), c.openTarget(), c.nodes[1].host.View, retentionTime{wall: at, slowest: at})
+					_, err := c.retainAt(c.nodes[1], c.openTarget(), retentionTime{wall: at, slowest: at})
 					check(t, err)
 					r := c.reader()
 					for _, p := range c.savedCatalogs() {
@@ -275,7 +275,7 @@ func (rig *writerRig) save() error {
 
 // expectReadable checks every step-th of the stored catalogs, and returns the size of all.
 func (rig *writerRig) expectReadable(step int) (size int64) {
-	r := readerOf(rig.to.bucket, rig.to.timelineID)
+	r := NewReader(rig.to.bucket, rig.to.timelineID)
 	snapshots, err := r.findSnapshots(rig.t.Context(), wire.MetadataGroup, wholeHistory)
 	check(rig.t, err)
 	for i, p := range snapshots {
@@ -328,7 +328,7 @@ func TestRunsExpireOneAfterTheOther(t *testing.T) {
 		c.startRun(catalog.Backup{KeepSeconds: int64(keep.Seconds())})
 		expire := func() {
 			now := retentionTime{wall: time.Now(), slowest: time.Now()}
-			_, err := applyRetention(t.Context(), c.openTarget(), c.nodes[1].host.View, now)
+			_, err := c.retainAt(c.nodes[1], c.openTarget(), now)
 			check(t, err)
 		}
 		for run := range 12 {

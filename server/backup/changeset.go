@@ -143,7 +143,7 @@ func (a *account) readChangeSet(ctx context.Context, q ChangeQuery) (*ChangeSet,
 
 // chainThrough returns the chain from the last base before the revision first. It fails unless that
 // chain reaches the revision last.
-func (history *keyspaceHistory) chainThrough(first, last int64) (chain, error) {
+func (history *History) chainThrough(first, last int64) (chain, error) {
 	bases := history.ofKind(records.KindBase)
 	for _, base := range slices.Backward(bases) {
 		if base.Revision >= first {
@@ -162,7 +162,7 @@ func (history *keyspaceHistory) chainThrough(first, last int64) (chain, error) {
 
 // replayThrough replays the chain target until it has the revisions of q. Where a piece is
 // unusable, it tries other pieces of the history, as replayWithFallback does.
-func (r *Reader) replayThrough(ctx context.Context, history *keyspaceHistory, target chain, q ChangeQuery) (*State, error) {
+func (r *Reader) replayThrough(ctx context.Context, history *History, target chain, q ChangeQuery) (*State, error) {
 	if _, err := r.checkSpace(ctx, []chain{target}, Moment{Revision: q.Last}); err != nil {
 		return nil, err
 	}

@@ -34,8 +34,15 @@ var clockService = peerrpc.NewService(
 	"backup.clock", peerrpc.Record[clockReading](&codec), peerrpc.Record[clockReading](&codec),
 )
 
-func (s *Shipper) serveClock(context.Context, flotilla.NodeID, clockReading) (clockReading, error) {
-	return clockReading{inside.Admin(s.host).Clock().Now().UnixMilli()}, nil
+func (n *Node) serveClock(context.Context, flotilla.NodeID, clockReading) (clockReading, error) {
+	return clockReading{inside.Admin(n.host).Clock().Now().UnixMilli()}, nil
+}
+
+// retention deletes the objects that no restore within the retention period needs.
+type retention struct {
+	*Node
+	reconciler *Reconciler
+	audits     *audits
 }
 
 // retentionTime has the two times of one run of the retention.
@@ -46,14 +53,14 @@ type retentionTime struct {
 
 // readClocks returns the times for a run of the retention on t. They are valid even with an error,
 // which says that the nodes' clocks differ.
-func (s *Shipper) readClocks(ctx context.Context, t *target) (now retentionTime, differ error) {
-	clock := inside.Admin(s.host).Clock()
+func (r *retention) readClocks(ctx context.Context, t *target) (now retentionTime, differ error) {
+	clock := inside.Admin(r.host).Clock()
 	now.slowest = clock.Slowest(ctx, t.keep())
 	now.wall = clock.Date(ctx)
 
 	ctx, cancel := context.WithTimeout(ctx, gossipTimeout)
 	defer cancel()
-	readings := clockService.Gather(ctx, s.host, s.host.Reached(), clockReading{})
+	readings := clockService.Gather(ctx, r.host, r.host.Reached(), clockReading{})
 	own := clock.Now()
 	for _, node := range slices.Sorted(maps.Keys(readings)) {
 		// Slowest may have had no answer from this node.
@@ -72,12 +79,12 @@ func (s *Shipper) readClocks(ctx context.Context, t *target) (now retentionTime,
 }
 
 // retain applies the retention.
-func (s *Shipper) retain(ctx context.Context, t *target) (next time.Time, _ error) {
-	now, clocksDiffer := s.readClocks(ctx, t)
+func (r *retention) retain(ctx context.Context, t *target) (next time.Time, _ error) {
+	now, clocksDiffer := r.readClocks(ctx, t)
 	if lag := now.wall.Sub(now.slowest); lag > maxLagUnlogged && clocksDiffer == nil {
-		s.log.Warn("old objects of the backup are kept longer, because a node was down or a clock has jumped",
+		r.log.Warn("old objects of the backup are kept longer, because a node was down or a clock has jumped",
 			"by_up_to", min(lag, t.keep()).Round(time.Second))
 	}
-	next, err := applyRetention(ctx, t, s.host.View, now)
+	next, err := applyRetention(ctx, retentionPass{target: t, view: r.host.View, now: now, reportDamage: r.audits.reportDamage})
 	return next, cmp.Or(err, clocksDiffer)
 }

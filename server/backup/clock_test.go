@@ -79,11 +79,11 @@ func TestDeadlineOfAPeerWhoseClockWasBehindIsNotOver(t *testing.T) {
 		target, err := c.nodes[1].open(c.nodes[1].host.View().Backup())
 		check(t, err)
 		defer target.close()
-		if _, err := c.nodes[1].retain(t.Context(), target); err == nil {
+		if _, err := c.nodes[1].retention.retain(t.Context(), target); err == nil {
 			t.Error("the retention does not report the clock")
 		}
 		skew.Store(0)
-		_, err = c.nodes[1].retain(t.Context(), target)
+		_, err = c.nodes[1].retention.retain(t.Context(), target)
 		check(t, err)
 
 		c.wait(70 * time.Second)
@@ -103,12 +103,12 @@ func TestRetentionGoesByNoBaseThatIsDatedTooEarly(t *testing.T) {
 		"the base is backdated":    {now - dayMillis, now - 50*dayMillis, 0},
 		"the change is in a while": {now + 50*dayMillis, now - 8*dayMillis, 2},
 	} {
-		l := keyspaceHistory{[]piece{
+		l := History{[]piece{
 			{Kind: records.KindBase, To: 1, Last: now - 60*dayMillis},
 			{Kind: records.KindChanges, From: 1, To: 2, Last: tc.change},
 			{Kind: records.KindBase, To: 2, Last: tc.base},
 		}}
-		if expired, _ := l.expired(false, now, keep); len(expired) != tc.expired {
+		if expired, _ := expiredPieces(&l, false, now, keep); len(expired) != tc.expired {
 			t.Errorf("%s: %d pieces expire, want %d", name, len(expired), tc.expired)
 		}
 	}

@@ -47,8 +47,6 @@ const (
 	// reachTimeout is how long the first listing of a comparison may take. A bucket that hangs must
 	// not hold a recovery up for long.
 	reachTimeout = 2 * shipInterval
-	// fewNames is the number of keyspaces up to which their folders are listed one by one.
-	fewNames = 4
 	// timelinesAtOnce is the number of timelines that a comparison lists concurrently.
 	timelinesAtOnce = 4
 )
@@ -116,7 +114,7 @@ type comparison struct {
 // error means that the backup cannot be read.
 //
 // It reads the backup at the location named, or the cluster's own if that is zero.
-func (s *Shipper) Compare(
+func (cr *Comparer) Compare(
 	ctx context.Context,
 	named ops.BackupLocation,
 	groups []ops.Remains,
@@ -130,7 +128,7 @@ func (s *Shipper) Compare(
 		list = append(list, r)
 	}
 
-	c, copies, err := s.compare(ctx, named, list)
+	c, copies, err := cr.compare(ctx, named, list)
 	if err != nil {
 		return ops.BackupComparison{}, err
 	}
@@ -164,21 +162,21 @@ func withTimeToAnswer(ctx context.Context) (context.Context, context.CancelFunc)
 	return context.WithCancel(ctx)
 }
 
-func (s *Shipper) tooSlow(b catalog.Backup) error {
-	return fmt.Errorf("node %d cannot read %s in time", s.host.NodeID(), b.To)
+func (n *Node) tooSlow(b catalog.Backup) error {
+	return fmt.Errorf("node %d cannot read %s in time", n.host.NodeID(), b.To)
 }
 
 // readTimelines lists the timelines of a backup, and then calls read. The listing must answer
 // within listTimeout. readTimelines returns before ctx ends even if a directory hangs, so that its
 // caller has time to report that the backup cannot be read. After an error, read may still be
 // running.
-func (s *Shipper) readTimelines(
+func (n *Node) readTimelines(
 	ctx context.Context,
 	b catalog.Backup,
 	listTimeout time.Duration,
 	read func(context.Context, *target, map[wire.ClusterID]foundTimeline) error,
 ) error {
-	return s.readLocation(ctx, b, listTimeout, func(ctx context.Context, t *target, timelines map[wire.ClusterID]foundTimeline) error {
+	return n.readLocation(ctx, b, listTimeout, func(ctx context.Context, t *target, timelines map[wire.ClusterID]foundTimeline) error {
 		if _, registered := timelines[t.timelineID]; !registered && len(earlierTimelines(timelines, t.timelineID)) == 0 {
 			// Neither this timeline nor an earlier one is announced in the bucket. If nothing was
 			// shipped either, that is an error, since the location may be a mount point without
@@ -192,7 +190,7 @@ func (s *Shipper) readTimelines(
 }
 
 // readLocation is readTimelines for a location that need not have anything of this cluster.
-func (s *Shipper) readLocation(
+func (n *Node) readLocation(
 	ctx context.Context,
 	b catalog.Backup,
 	listTimeout time.Duration,
@@ -205,8 +203,8 @@ func (s *Shipper) readLocation(
 	defer silence.Stop()
 
 	go func() {
-		done <- s.guard.Do(guard.NoGroup, panicLabel, func() error {
-			t, err := s.open(b)
+		done <- n.guard.Do(guard.NoGroup, panicLabel, func() error {
+			t, err := n.open(b)
 			if err != nil {
 				return err
 			}
@@ -223,19 +221,19 @@ func (s *Shipper) readLocation(
 	select {
 	case err := <-done:
 		if err != nil {
-			return fmt.Errorf("node %d cannot read %s: %w", s.host.NodeID(), b.To, err)
+			return fmt.Errorf("node %d cannot read %s: %w", n.host.NodeID(), b.To, err)
 		}
 		return nil
 	case <-silence.C:
 	case <-ctx.Done():
 	}
-	return s.tooSlow(b)
+	return n.tooSlow(b)
 }
 
 // listTimelines fills c.lives and c.shipped. found has the timelines in the bucket. It skips the
 // listing of a timeline if all groups were found in newer lives and the timeline has no forks to
 // check.
-func (s *Shipper) listTimelines(
+func (cr *Comparer) listTimelines(
 	ctx context.Context,
 	t *target,
 	c *comparison,
@@ -245,8 +243,8 @@ func (s *Shipper) listTimelines(
 	ids := append([]wire.ClusterID{t.timelineID}, earlierTimelines(found, t.timelineID)...)
 	// The tracker knows how far each group was shipped. syncSeries first makes it catch up with any
 	// change of the backup's settings, so that it reports nothing about a former destination.
-	s.syncSeries()
-	_, positions := s.tracker.all()
+	cr.positions.syncSeries()
+	_, positions := cr.positions.all()
 	c.shipped = map[wire.GroupID]position{}
 	for _, p := range positions {
 		c.shipped[p.Group] = p
@@ -256,7 +254,7 @@ func (s *Shipper) listTimelines(
 	// If group 0 has no leader, it may need a recovery too. Assume the fork that such a recovery
 	// would record now: the catalog is certain only up to the index that is applied here (Shared),
 	// and a group of any id may stem from a lost change (FirstFree).
-	if !s.catalogHasLeader() {
+	if !cr.catalogHasLeader() {
 		forks = append(slices.Clip(forks), catalog.Fork{
 			Epoch:     wire.MaxNumber,
 			Shared:    c.view.Applied,
@@ -266,7 +264,7 @@ func (s *Shipper) listTimelines(
 
 	for i, id := range ids {
 		c.timelines = append(c.timelines, &timelineEnds{
-			Reader:  readerOf(t.bucket, id),
+			Reader:  NewReader(t.bucket, id),
 			earlier: i > 0 || c.elsewhere,
 			byName:  map[string][]groupEnd{},
 		})
@@ -277,13 +275,13 @@ func (s *Shipper) listTimelines(
 	if err != nil {
 		return err
 	}
-	if err := s.listNeededTimelines(ctx, c, groups); err != nil {
+	if err := cr.listNeededTimelines(ctx, c, groups); err != nil {
 		return err
 	}
 
 	// Take a fresh catalog, which knows every keyspace that the cluster itself has shipped during
 	// the listing.
-	c.view = s.host.View()
+	c.view = cr.host.View()
 	return nil
 }
 
@@ -315,7 +313,7 @@ func (l *timelineEnds) findForksToCheck(ctx context.Context, forks []catalog.For
 // The present timeline and the timelines with forks are needed whatever the others have, so they
 // are listed concurrently. Any other timeline is listed only for the groups that no newer timeline
 // has.
-func (s *Shipper) listNeededTimelines(ctx context.Context, c *comparison, groups []survivors) error {
+func (cr *Comparer) listNeededTimelines(ctx context.Context, c *comparison, groups []survivors) error {
 	list := func(ctx context.Context, timeline *timelineEnds) error {
 		if len(groups) == 0 && len(timeline.forks) == 0 {
 			return nil
@@ -323,10 +321,10 @@ func (s *Shipper) listNeededTimelines(ctx context.Context, c *comparison, groups
 		// Reuse the indexes that an earlier comparison has read, and keep them for the next one.
 		// A timeline at another location may have the same id, but has its own inventory.
 		if c.elsewhere {
-			defer s.comparisons.share(timeline.Reader)()
+			defer cr.indexes.share(timeline.Reader)()
 		} else {
-			s.comparisons.lendIndexes(timeline.Reader)
-			defer s.comparisons.keepIndexes(timeline.Reader)
+			cr.indexes.lendIndexes(timeline.Reader)
+			defer cr.indexes.keepIndexes(timeline.Reader)
 		}
 		return timeline.list(ctx, c.view, groups)
 	}
@@ -361,7 +359,7 @@ func (l *timelineEnds) list(ctx context.Context, view *catalog.View, groups []su
 	}
 	l.watermarks = a.marks
 
-	visit := func(h *keyspaceHistory) error {
+	visit := func(h *History) error {
 		end := h.findEnd()
 		end.owner = nameOwnerOf(nil, h)
 		l.byName[end.last.Name] = append(l.byName[end.last.Name], end)
@@ -396,7 +394,7 @@ func (l *timelineEnds) list(ctx context.Context, view *catalog.View, groups []su
 
 // findEnd returns the end of the history, which is the piece with the highest index. At the same
 // index, changes are preferred to a base, because they have the time of the command at that index.
-func (h *keyspaceHistory) findEnd() groupEnd {
+func (h *History) findEnd() groupEnd {
 	end := groupEnd{last: h.pieces[0], deleted: len(h.ofKind(records.KindEnded)) > 0}
 	for _, p := range h.pieces {
 		order := cmp.Or(
@@ -592,7 +590,7 @@ func (c *comparison) copyIn(timeline *timelineEnds, lost survivors) (found ops.B
 
 // findCopies returns the newest copy of each group that the backup has, or should have. It marks a
 // copy as Ahead unless a survivor's log is known to hold all of it.
-func (s *Shipper) findCopies(
+func (cr *Comparer) findCopies(
 	ctx context.Context,
 	c *comparison,
 	groups []survivors,
@@ -620,7 +618,7 @@ func (s *Shipper) findCopies(
 		}
 	}
 
-	err := s.findInSurvivorLogs(ctx, toCheck)
+	err := cr.findInSurvivorLogs(ctx, toCheck)
 	for _, x := range toCheck {
 		found := copies[x.group]
 		found.Ahead = found.Ahead || !x.held

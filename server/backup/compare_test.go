@@ -39,7 +39,7 @@ func (c *cluster) compared(at *Shipper, groups ...flotilla.GroupID) (ahead []str
 	for _, g := range groups {
 		list = append(list, ops.Remains{Group: g, Keyspace: at.host.View().NameOf(g), Source: at.host.NodeID()})
 	}
-	result, err := at.Compare(c.t.Context(), ops.BackupLocation{}, list)
+	result, err := at.comparer.Compare(c.t.Context(), ops.BackupLocation{}, list)
 	check(c.t, err)
 	for _, r := range list {
 		if result.Copies[r.Group].Ahead {
@@ -118,7 +118,7 @@ func TestBackupIsComparedWithTheSurvivor(t *testing.T) {
 			t.Errorf("findings %v", got)
 		}
 
-		check(t, left.Settle(t.Context(), ops.BackupLocation{}, []string{timelines[0].ID}))
+		check(t, left.recovery.Settle(t.Context(), ops.BackupLocation{}, []string{timelines[0].ID}))
 		c.wait(2 * shipInterval)
 		ahead, _ = c.compared(left, idle, behind, deposed)
 		if !slices.Equal(ahead, want[:2]) || c.findings() != nil {
@@ -129,8 +129,8 @@ func TestBackupIsComparedWithTheSurvivor(t *testing.T) {
 		each(gone, c.start)
 		c.wait(6 * shipInterval)
 		c.timelines(2)
-		if !strings.Contains(fmt.Sprint(c.nodes[gone[0]].Findings()), "recovered without this node") {
-			t.Errorf("a lost node has the findings %v", c.nodes[gone[0]].Findings())
+		if !strings.Contains(fmt.Sprint(c.nodes[gone[0]].reporter.Findings()), "recovered without this node") {
+			t.Errorf("a lost node has the findings %v", c.nodes[gone[0]].reporter.Findings())
 		}
 	})
 }
@@ -175,7 +175,7 @@ func TestBackupThatCannotBeReadMayBeAhead(t *testing.T) {
 		}
 		c.setBucketUp(false)
 		for _, state := range []string{"missing", "empty"} {
-			if result, err := c.nodes[1].Compare(t.Context(), ops.BackupLocation{}, nil); err == nil {
+			if result, err := c.nodes[1].comparer.Compare(t.Context(), ops.BackupLocation{}, nil); err == nil {
 				t.Errorf("a directory that is %s: %+v", state, result)
 			}
 			check(t, os.MkdirAll(c.source.URL, 0o700))
@@ -194,7 +194,7 @@ func TestTimelinesWithForksAreListedConcurrently(t *testing.T) {
 			compared := &comparison{view: s.host.View()}
 			for i := range timelines {
 				compared.timelines = append(compared.timelines, &timelineEnds{
-					Reader:  readerOf(to.bucket, to.timelineID),
+					Reader:  to.reader(),
 					earlier: i > 0,
 					forks:   []catalog.Fork{{Epoch: wire.MaxNumber}},
 					byName:  map[string][]groupEnd{},
@@ -202,7 +202,7 @@ func TestTimelinesWithForksAreListedConcurrently(t *testing.T) {
 			}
 
 			began := time.Now()
-			check(t, s.listNeededTimelines(t.Context(), compared, nil))
+			check(t, s.comparer.listNeededTimelines(t.Context(), compared, nil))
 			for i, timeline := range compared.timelines {
 				if len(timeline.byName["a"]) != 1 {
 					t.Errorf("life %d has these ends of the keyspace: %v", i, timeline.byName["a"])

@@ -28,15 +28,36 @@ type comparisonAnswer struct {
 	copies  map[wire.GroupID]ops.BackupCopy
 }
 
-// comparisons is what a node keeps between the comparisons of one recovery.
-type comparisons struct {
+// Comparer compares the backup with the replicas that have survived the loss of a quorum.
+type Comparer struct {
+	*Node
+	positions  *Positions
+	gone       *goneNodes
+	heartbeats *heartbeats
+
 	jobs listingJobs[comparisonAnswer]
-	mu   sync.Mutex
-	// indexes has the cachedIndexes of each timeline. Stored objects never change, so the next
-	// comparison has to repeat only the listings. The timer forget empties the map.
+}
+
+// indexCache keeps what readers have learned about each timeline for indexesKeptFor. Stored objects
+// never change, so the next reader has to repeat only the listings. The zero value is ready for use.
+type indexCache struct {
+	mu      sync.Mutex
 	indexes map[wire.ClusterID]cachedIndexes
-	forget  *time.Timer
-	// reviewedTimelines are the timelines in which the last Review has found lost changes.
+	// forget empties indexes.
+	forget *time.Timer
+}
+
+// RecoveryHandler carries out the requests that a recovery makes of the backup.
+type RecoveryHandler struct {
+	*Node
+	positions    *Positions
+	comparer     *Comparer
+	heartbeats   *heartbeats
+	registry     *Registry
+	requestAudit func(ctx context.Context, series uint64)
+
+	mu sync.Mutex
+	// reviewedTimelines are the timelines in which the last Review found lost changes.
 	// reviewedRecovery identifies the latest recovery of group 0 at that time, by its log index.
 	reviewedTimelines []string
 	reviewedRecovery  wire.Index
@@ -53,36 +74,36 @@ type cachedIndexes struct {
 // compare returns the listing of the backup, and the backup's copy of each of the groups. It
 // returns a little before ctx ends. If the job is then still at work, the error is an
 // *ops.StillListing, and the caller should call again.
-func (s *Shipper) compare(
+func (cr *Comparer) compare(
 	ctx context.Context,
 	named ops.BackupLocation,
 	groups []survivors,
 ) (*comparison, map[wire.GroupID]ops.BackupCopy, error) {
-	view := s.host.View()
+	view := cr.host.View()
 	if view.Backup().IsZero() && !named.IsNamed() {
 		return &comparison{view: view}, nil, nil
 	}
 
 	// The question has everything that the result depends on, so a job is reused only if none of
 	// that has changed.
-	question := fmt.Sprint(view.Backup(), named, view.Recovery().Index, s.catalogHasLeader(), groups)
+	question := fmt.Sprint(view.Backup(), named, view.Recovery().Index, cr.catalogHasLeader(), groups)
 	work := func(ctx context.Context) (comparisonAnswer, error) {
-		return s.listAndCompare(ctx, view, named, groups)
+		return cr.listAndCompare(ctx, view, named, groups)
 	}
 	forMessages := catalog.Backup{To: cmp.Or(named.URL, view.Backup().To)}
-	answer, err := s.comparisons.jobs.await(ctx, s, forMessages, question, work)
+	answer, err := cr.jobs.await(ctx, cr.Node, forMessages, question, work)
 	return answer.listing, answer.copies, err
 }
 
 // listAndCompare lists the backup's lives, and finds the groups' copies in them.
-func (s *Shipper) listAndCompare(
+func (cr *Comparer) listAndCompare(
 	ctx context.Context,
 	view *catalog.View,
 	named ops.BackupLocation,
 	groups []survivors,
 ) (_ comparisonAnswer, err error) {
 	c := &comparison{view: view}
-	c.settings, c.elsewhere, err = s.locate(ctx, view.Backup(), named)
+	c.settings, c.elsewhere, err = cr.locate(ctx, view.Backup(), named)
 	if err != nil {
 		return comparisonAnswer{}, err
 	}
@@ -91,14 +112,14 @@ func (s *Shipper) listAndCompare(
 		// Mark the gone nodes before the listing. Whatever they upload is then either compared, or
 		// known to be late. A bucket that takes no marker can still be compared, and the rounds of
 		// shipping report the failure.
-		_, _ = s.markGone(ctx, t.withCheck(s.checkHeartbeat))
-		err = s.listTimelines(ctx, t, c, timelines, groups)
+		_, _ = cr.gone.markGone(ctx, t.withCheck(cr.heartbeats.checkHeartbeat))
+		err = cr.listTimelines(ctx, t, c, timelines, groups)
 		if err == nil {
-			copies, err = s.findCopies(ctx, c, groups)
+			copies, err = cr.findCopies(ctx, c, groups)
 		}
 		return err
 	}
-	if err := s.readTimelines(ctx, c.settings, reachTimeout, read); err != nil {
+	if err := cr.readTimelines(ctx, c.settings, reachTimeout, read); err != nil {
 		return comparisonAnswer{}, err
 	}
 	return comparisonAnswer{c, copies}, nil
@@ -106,18 +127,15 @@ func (s *Shipper) listAndCompare(
 
 // lendIndexes gives r what an earlier comparison has read of r's timeline, whose id is
 // r.timelineID.
-func (c *comparisons) lendIndexes(r *Reader) {
+func (c *indexCache) lendIndexes(r *Reader) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	r.packs, r.inventory = c.indexes[r.timelineID].packs, c.indexes[r.timelineID].inventory
 }
 
 // share lets r use the indexes of packs that are kept for the comparisons. The result adds those
-// that r has read since. c may be nil.
-func (c *comparisons) share(r *Reader) (keep func()) {
-	if c == nil {
-		return func() {}
-	}
+// that r has read since.
+func (c *indexCache) share(r *Reader) (keep func()) {
 	c.lendIndexes(r)
 	lent := r.inventory
 	r.inventory = nil
@@ -125,7 +143,7 @@ func (c *comparisons) share(r *Reader) (keep func()) {
 }
 
 // keepIndexes keeps what r has read for the next comparison.
-func (c *comparisons) keepIndexes(r *Reader) {
+func (c *indexCache) keepIndexes(r *Reader) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.indexes == nil {
@@ -141,17 +159,17 @@ func (c *comparisons) keepIndexes(r *Reader) {
 }
 
 // setReviewed records the timelines that a Review has reported.
-func (c *comparisons) setReviewed(view *catalog.View, timelines []string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.reviewedTimelines, c.reviewedRecovery = timelines, view.Recovery().Index
+func (h *RecoveryHandler) setReviewed(view *catalog.View, timelines []string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.reviewedTimelines, h.reviewedRecovery = timelines, view.Recovery().Index
 }
 
 // wereReviewed reports whether the last Review has reported all of the timelines, and group 0 has
 // not been recovered again since.
-func (c *comparisons) wereReviewed(view *catalog.View, timelines []string) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	unreviewed := func(timeline string) bool { return !slices.Contains(c.reviewedTimelines, timeline) }
-	return c.reviewedRecovery == view.Recovery().Index && !slices.ContainsFunc(timelines, unreviewed)
+func (h *RecoveryHandler) wereReviewed(view *catalog.View, timelines []string) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	unreviewed := func(timeline string) bool { return !slices.Contains(h.reviewedTimelines, timeline) }
+	return h.reviewedRecovery == view.Recovery().Index && !slices.ContainsFunc(timelines, unreviewed)
 }

@@ -58,8 +58,8 @@ func bucketLocationOf(b catalog.Backup) bucket.Location {
 // open returns a target for the settings: the bucket, the cluster's folder in it (t.timelineID),
 // and the keys to encrypt to. The folder is named after the id in b.Life, or after the cluster's id
 // if b.Life is empty. open makes no request to the bucket.
-func (s *Shipper) open(b catalog.Backup) (t *target, err error) {
-	t = &target{settings: b, cluster: s.cluster(), timelineID: s.cluster(), audits: &s.audits, comparisons: &s.comparisons}
+func (n *Node) open(b catalog.Backup) (t *target, err error) {
+	t = &target{settings: b, cluster: n.cluster(), timelineID: n.cluster()}
 	if timeline, ok := records.ParseID(b.Timeline); ok {
 		t.timelineID = timeline
 	} else if b.Timeline != "" {
@@ -78,11 +78,21 @@ func (s *Shipper) open(b catalog.Backup) (t *target, err error) {
 		}
 	}
 
-	t.bucket, err = bucket.OpenWithNames(bucketLocationOf(b), &s.requests, inside.Host(s.host).Names().Bucket)
+	t.bucket, err = bucket.OpenWithNames(bucketLocationOf(b), &n.requests, inside.Host(n.host).Names().Bucket)
 	if err != nil {
 		return nil, err
 	}
 	return t, nil
+}
+
+// configurer checks and stores the backup's settings.
+type configurer struct {
+	*Node
+	heartbeats *heartbeats
+	registry   *Registry
+	audits     *audits
+	prober     prober
+	stopper    *stopper
 }
 
 // Configure starts or changes the backup of the cluster, or ends it if b is zero. The objects in
@@ -102,16 +112,16 @@ func (s *Shipper) open(b catalog.Backup) (t *target, err error) {
 // for a directory that has lost the cluster's backup, unless b asks for a new series. Wrong
 // settings are CodeBadRequest. The end of the backup is refused with CodeUnsafe unless the backup
 // has all writes that were acknowledged before the call (see ForceStop).
-func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
+func (c *configurer) Configure(ctx context.Context, b catalog.Backup) error {
 	if b.IsZero() {
-		return s.stopAfter(ctx, s.awaitAllShipped)
+		return c.stopper.stopAfter(ctx, c.stopper.awaitAllShipped)
 	}
-	was, err := s.settingsBefore(ctx, b)
+	was, err := settingsBefore(ctx, c.Node, c.heartbeats, b)
 	if err != nil {
 		return err
 	}
 
-	b, err = s.fillInOmitted(ctx, b, was)
+	b, err = c.fillInOmitted(ctx, b, was)
 	if err != nil {
 		return err
 	}
@@ -120,25 +130,25 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 	if err := checkLimits(b); err != nil {
 		return &wire.Error{Code: wire.CodeBadRequest, Detail: err.Error()}
 	}
-	t, err := s.open(b)
+	t, err := c.open(b)
 	if err != nil {
-		return &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("node %d: %v", s.host.NodeID(), err)}
+		return &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("node %d: %v", c.host.NodeID(), err)}
 	}
 	defer t.close()
 	// Skip the probe if the retention only gets shorter. That is the remedy for a full bucket, and
 	// a full bucket would fail the probe.
-	if onlyShortens(was, b) && !s.isExcluded(t.settings) {
-		return inside.Admin(s.host).SetBackup(ctx, b)
+	if onlyShortens(was, b) && !c.heartbeats.isExcluded(t.settings) {
+		return inside.Admin(c.host).SetBackup(ctx, b)
 	}
 
 	if !isAnew {
-		err = s.checkNotEmptied(ctx, t)
+		err = c.checkNotEmptied(ctx, t)
 	}
 	if err == nil {
-		err = s.takeLocation(ctx, t, was)
+		err = c.takeLocation(ctx, t, was)
 	}
 	if err == nil {
-		err = s.claimFolder(ctx, t)
+		err = c.claimFolder(ctx, t)
 	}
 	if err != nil {
 		return &wire.Error{
@@ -149,20 +159,20 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 	// If the series continues, ask the nodes for an audit once the new settings are stored. An
 	// audit checks that the bucket has all that was uploaded.
 	if b.Series == was.Series {
-		defer s.broadcastAuditMessage(ctx, auditMessage{Series: b.Series, Wanted: true})
+		defer c.audits.request(ctx, b.Series)
 	}
-	return inside.Admin(s.host).SetBackup(ctx, t.settings)
+	return inside.Admin(c.host).SetBackup(ctx, t.settings)
 }
 
 // settingsBefore returns the present settings, which are about to be replaced by next.
-func (s *Shipper) settingsBefore(ctx context.Context, next catalog.Backup) (catalog.Backup, error) {
+func settingsBefore(ctx context.Context, n *Node, beats *heartbeats, next catalog.Backup) (catalog.Backup, error) {
 	// Reading the settings brings the local catalog up to date.
-	if _, err := s.host.Admin().Settings(ctx); err != nil {
+	if _, err := n.host.Admin().Settings(ctx); err != nil {
 		return catalog.Backup{}, err
 	}
-	was := s.host.View().Backup()
+	was := n.host.View().Backup()
 	if !was.IsZero() && !isAt(next, was.To, was.Endpoint) {
-		s.learnWhoseLocation(ctx, was)
+		beats.learnWhoseLocation(ctx, was)
 	}
 	return was, nil
 }
@@ -212,28 +222,40 @@ func checkLimits(b catalog.Backup) error {
 
 // takeLocation checks that the nodes can use the bucket of t, and completes t's settings with what
 // only the bucket can tell. was holds the settings before the change.
-func (s *Shipper) takeLocation(ctx context.Context, t *target, was catalog.Backup) error {
+func (c *configurer) takeLocation(ctx context.Context, t *target, was catalog.Backup) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	if err := s.checkOutsideData(t.settings.To); err != nil {
-		return fmt.Errorf("node %d cannot use %s: %w", s.host.NodeID(), t.settings.To, err)
+	if err := c.prober.checkOutsideData(t.settings.To); err != nil {
+		return fmt.Errorf("node %d cannot use %s: %w", c.host.NodeID(), t.settings.To, err)
 	}
-	if err := s.prepareIfShared(ctx, t); err != nil {
+	if err := c.prober.prepareIfShared(ctx, t); err != nil {
 		return err
 	}
-	if err := s.probeNodes(ctx, t); err != nil {
+	if err := c.prober.probeNodes(ctx, t); err != nil {
 		return err
 	}
 
 	if backupLocationOf(t.settings) != backupLocationOf(was) {
-		if err := s.chooseFolder(ctx, t); err != nil {
+		if err := c.registry.chooseFolder(ctx, t); err != nil {
 			return err
 		}
 	}
 
 	beginsSeries := t.settings.Series != was.Series
-	if beginsSeries && s.isSameFolder(ctx, t, was) {
+	if beginsSeries && c.prober.isSameFolder(ctx, t, was) {
 		t.settings.Continues = was.Series
 	}
 	return nil
+}
+
+// claimFolder is the last step before the settings of t are stored. It takes over the heartbeat, and
+// registers the series. The nodes then compare the folder with their logs, as they do after a start.
+func (c *configurer) claimFolder(ctx context.Context, t *target) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*heartbeatLapse+probeTimeout)
+	defer cancel()
+	if err := c.heartbeats.claim(ctx, t); err != nil {
+		return err
+	}
+	_, err := c.registry.register(ctx, t)
+	return err
 }

@@ -44,7 +44,7 @@ func (c *cluster) expectLastSettings(location string, want ops.LastSettings) {
 	c.t.Helper()
 	var got ops.LastSettings
 	c.retry(func(ctx context.Context, s *Shipper) (err error) {
-		got, err = s.handleShowLastSettings(ctx, ops.BackupLocation{URL: location})
+		got, err = s.configurer.handleShowLastSettings(ctx, ops.BackupLocation{URL: location})
 		return err
 	})
 	got.LatestWasEncrypted = false // it is not about the place
@@ -97,7 +97,7 @@ func TestLatestEncryptionIsRememberedAfterAStop(t *testing.T) {
 	withAndWithoutEncryption(t, func(t *testing.T, c *cluster, b catalog.Backup) {
 		c.configure(b)
 		c.stopBackup()
-		got, err := c.nodes[1].handleShowLastSettings(t.Context(), ops.BackupLocation{URL: filepath.Join(c.dir, "new")})
+		got, err := c.nodes[1].configurer.handleShowLastSettings(t.Context(), ops.BackupLocation{URL: filepath.Join(c.dir, "new")})
 		if err != nil || got.LatestWasEncrypted != (len(b.Recipients) > 0) {
 			t.Errorf("with %d keys: %+v, %v", len(b.Recipients), got, err)
 		}
@@ -146,7 +146,7 @@ func TestLastSettingsOfALostClusterThatWasEncrypted(t *testing.T) {
 
 		want := ops.LastSettings{KeepSeconds: yearSeconds, EverySeconds: 60, Encrypted: true, IsInherited: true}
 		c.expectLastSettings(c.source.URL, want)
-		got, err := c.nodes[1].handleShowLastSettings(t.Context(), ops.BackupLocation{URL: filepath.Join(c.dir, "new")})
+		got, err := c.nodes[1].configurer.handleShowLastSettings(t.Context(), ops.BackupLocation{URL: filepath.Join(c.dir, "new")})
 		if err != nil || !got.LatestWasEncrypted {
 			t.Errorf("at a new place: %+v, %v", got, err)
 		}
@@ -185,7 +185,7 @@ func TestNewSeriesInTheSameLocationLeavesNoGap(t *testing.T) {
 			c.configure(catalog.Backup{})
 		},
 		"anew and a crash": func(c *cluster) {
-			check(c.t, c.nodes[1].Configure(c.t.Context(), catalog.Backup{To: c.source.URL, Series: 1}))
+			check(c.t, c.nodes[1].configurer.Configure(c.t.Context(), catalog.Backup{To: c.source.URL, Series: 1}))
 			c.restartAll()
 			c.wait(3 * shipInterval)
 		},
@@ -204,7 +204,7 @@ func TestNewSeriesInTheSameLocationLeavesNoGap(t *testing.T) {
 				if compared, faults := c.verify(); compared != 1 || faults != nil {
 					t.Errorf("verify has compared %d new bases: %v", compared, faults)
 				}
-				left, _ := c.nodes[1].handleShowLeftTimelines(t.Context(), ops.None{})
+				left, _ := c.nodes[1].former.handleShowLeftTimelines(t.Context(), ops.None{})
 				for _, l := range left.Timelines {
 					if !l.AtPresentLocation {
 						t.Errorf("the backup is said to have left %+v", l.Location)
@@ -239,7 +239,7 @@ func TestOtherAddressOfTheServerIsTheSameLocation(t *testing.T) {
 
 		b.Endpoint = strings.Replace(at.Endpoint, "127.0.0.1", "127.0.0.2", 1)
 		location := ops.BackupLocation{URL: at.URL + "/", Endpoint: b.Endpoint, Region: b.Region, Credentials: b.Credentials}
-		last, err := s.handleShowLastSettings(t.Context(), location)
+		last, err := s.configurer.handleShowLastSettings(t.Context(), location)
 		if err != nil || last.KeepSeconds != yearSeconds || !last.IsPresent || !last.GoesOn {
 			t.Errorf("the last settings are %+v: %v", last, err)
 		}
@@ -297,7 +297,7 @@ func TestRefusedSettingsLeaveABareMountPointBare(t *testing.T) {
 		})
 
 		for _, to := range []string{c.source.URL, filepath.Join(c.source.URL, "new", "place")} {
-			err := c.nodes[1].Configure(t.Context(), catalog.Backup{To: to, Series: 1})
+			err := c.nodes[1].configurer.Configure(t.Context(), catalog.Backup{To: to, Series: 1})
 			if want := fmt.Sprintf("node 2 cannot use %s: %[1]s is another", to); !strings.HasSuffix(fmt.Sprint(err), want) {
 				t.Errorf("got %v, want %q", err, want)
 			}
@@ -322,7 +322,7 @@ func TestOmittedDurationsKeepTheirLastValuesForTheLocation(t *testing.T) {
 		c.stopBackup()
 		expectKept("a stop")
 		elsewhere := catalog.Backup{To: filepath.Join(c.dir, "elsewhere"), KeepSeconds: 600, EverySeconds: 600}
-		check(t, c.nodes[1].Configure(t.Context(), elsewhere))
+		check(t, c.nodes[1].configurer.Configure(t.Context(), elsewhere))
 		expectKept("a move")
 	})
 }
@@ -333,11 +333,11 @@ func TestTheLocationMustLieOutsideEveryDataDirectory(t *testing.T) {
 		check(t, os.Mkdir(inner, 0o700))
 		check(t, os.Symlink(inner, link))
 		for _, location := range []string{c.nodes[1].dir, inner, link, link + "/new/place", c.nodes[2].dir + "/backups"} {
-			err := c.nodes[1].Configure(t.Context(), catalog.Backup{To: location})
+			err := c.nodes[1].configurer.Configure(t.Context(), catalog.Backup{To: location})
 			if !strings.Contains(fmt.Sprint(err), "inside the data directory") {
 				t.Errorf("the place %s gives %v", location, err)
 			}
 		}
-		check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{To: c.nodes[1].dir + "-backups"}))
+		check(t, c.nodes[1].configurer.Configure(t.Context(), catalog.Backup{To: c.nodes[1].dir + "-backups"}))
 	})
 }

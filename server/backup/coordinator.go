@@ -28,38 +28,38 @@ import (
 
 // isCoordinator reports whether this node is the coordinator or the acting coordinator. To be the
 // acting coordinator, it must reach at least one other node, and must be serving requests.
-func (s *Shipper) isCoordinator() bool {
-	if s.leads(wire.MetadataGroup) {
+func (n *Node) isCoordinator() bool {
+	if n.leads(wire.MetadataGroup) {
 		return true
 	}
-	reached := s.host.Reached()
+	reached := n.host.Reached()
 	// reached has the ids of the nodes that this node reaches, including its own, in rising order.
-	return len(reached) > 1 && reached[0] == s.host.NodeID() && !s.catalogHasLeader() && s.host.Serving()
+	return len(reached) > 1 && reached[0] == n.host.NodeID() && !n.catalogHasLeader() && n.host.Serving()
 }
 
 // catalogHasLeader reports whether this node reaches a leader of group 0.
-func (s *Shipper) catalogHasLeader() bool {
-	meta, _ := s.host.Replica(wire.MetadataGroup)
-	return slices.Contains(s.host.Reached(), meta.Leader)
+func (n *Node) catalogHasLeader() bool {
+	meta, _ := n.host.Replica(wire.MetadataGroup)
+	return slices.Contains(n.host.Reached(), meta.Leader)
 }
 
 // mayApplyRetention reports whether this node may apply the retention. It must lead group 0. If
 // group 0 was ever recovered from a lost quorum, the folder must also be known to agree with that
 // recovery (isReconciled).
-func (s *Shipper) mayApplyRetention() bool {
-	return s.leads(wire.MetadataGroup) && s.isReconciled(s.host.View())
+func (r *retention) mayApplyRetention() bool {
+	return r.leads(wire.MetadataGroup) && r.reconciler.isReconciled(r.host.View())
 }
 
 // maySaveCatalog reports whether the coordinator may save its catalog. An acting coordinator may do
 // so only if its catalog is newer than the saved one, or if an audit has found that the saved one
 // is missing (Baseless).
-func (s *Shipper) maySaveCatalog(view *catalog.View) bool {
+func (s *snapshotSaver) maySaveCatalog(view *catalog.View) bool {
 	meta, _ := s.host.Replica(wire.MetadataGroup)
-	saved, _, _ := s.tracker.position(wire.MetadataGroup)
+	saved, _, _ := s.positions.position(wire.MetadataGroup)
 	// In any case the local replica of group 0 must be healthy, and known to continue the history
 	// in the folder. That is not known while the group is unverified, which means that its log has
 	// yet to be compared with the folder, or before isReconciled holds.
-	return meta.Err == nil && !s.isUnverified(wire.MetadataGroup) && s.isReconciled(view) &&
+	return meta.Err == nil && !s.forks.isUnverified(wire.MetadataGroup) && s.reconciler.isReconciled(view) &&
 		(s.leads(wire.MetadataGroup) || meta.Applied > saved.Index || s.audits.of(wire.MetadataGroup).Baseless)
 }
 
@@ -67,14 +67,14 @@ func (s *Shipper) maySaveCatalog(view *catalog.View) bool {
 // cannot reach the bucket. The age of the oldest pack shows whether sorting is overdue. The node
 // with the second lowest id steps in when that age reaches one sortInterval, the third at two
 // intervals, and so on.
-func (s *Shipper) sortIfOverdue(settings catalog.Backup) {
-	rank := slices.Index(s.host.Reached(), s.host.NodeID())
+func (mt *maintenance) sortIfOverdue(settings catalog.Backup) {
+	rank := slices.Index(mt.host.Reached(), mt.host.NodeID())
 	// There is nothing to do if no backup is configured, if this node has the lowest id, if there
 	// is a regular coordinator, or if this node may not write to the folder (ownsFolder).
-	if settings.IsZero() || rank == 0 || s.catalogHasLeader() || !s.ownsFolder() {
+	if settings.IsZero() || rank == 0 || mt.catalogHasLeader() || !mt.forks.ownsFolder() {
 		return
 	}
-	s.runMaintenanceWork(settings, func(ctx context.Context, t *target) error {
+	mt.runMaintenanceWork(settings, func(ctx context.Context, t *target) error {
 		packs, err := listPacks(ctx, t.bucket, t.timelineID)
 		if len(packs) == 0 {
 			return err
@@ -83,6 +83,6 @@ func (s *Shipper) sortIfOverdue(settings catalog.Backup) {
 		if time.Since(time.UnixMilli(oldest)) < time.Duration(rank)*sortInterval {
 			return nil
 		}
-		return s.sortPacks(ctx, t)
+		return mt.sorter.sortPacks(ctx, t)
 	})
 }

@@ -149,7 +149,7 @@ func TestRecoveryLeavesWhatItHasLostInTheBucket(t *testing.T) {
 				each(gone, func(b flotilla.NodeID) { c.net.Cut(c.addrs[a], c.addrs[b]) })
 			})
 			for _, id := range gone {
-				c.nodes[id].ignoreHeartbeat() // Or else they would stay out until the recovery.
+				ignoreHeartbeat(c.nodes[id]) // Or else they would stay out until the recovery.
 			}
 			c.wait(3 * shipInterval)
 			unknown := c.apply(c.create("b"), put("k", "v", 0))
@@ -175,7 +175,7 @@ func TestBackupFollowsAGroupThatIsRecoveredBehindIt(t *testing.T) {
 	simulate(t, 3, func(t *testing.T, c *cluster) {
 		ctx, command := t.Context(), kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen})
 		saved := func() flotilla.Index {
-			newest, err := c.reader().newestSnapshots(ctx)
+			newest, err := newestSnapshots(ctx, c.reader())
 			check(t, err)
 			return newest[1].To
 		}
@@ -191,7 +191,7 @@ func TestBackupFollowsAGroupThatIsRecoveredBehindIt(t *testing.T) {
 		gone := slices.DeleteFunc([]flotilla.NodeID{1, 2, 3}, func(id flotilla.NodeID) bool { return id == self })
 		last, _, err := left.host.Group(1).LogEnd()
 		check(t, err)
-		if began, err := left.PrepareRecovery(ctx, ops.BackupLocation{}, 1, last); began || err != nil {
+		if began, err := left.recovery.PrepareRecovery(ctx, ops.BackupLocation{}, 1, last); began || err != nil {
 			t.Fatalf("a backup that is not ahead begins a life: %v, %v", began, err)
 		}
 
@@ -209,7 +209,7 @@ func TestBackupFollowsAGroupThatIsRecoveredBehindIt(t *testing.T) {
 		plan, err := groupsAt(left.host).PlanOne(ctx, 1)
 		check(t, err)
 		for _, want := range []bool{true, false} { // the command may be repeated
-			if began, err := left.PrepareRecovery(ctx, ops.BackupLocation{}, 1, plan.KeptUpTo); began != want || err != nil {
+			if began, err := left.recovery.PrepareRecovery(ctx, ops.BackupLocation{}, 1, plan.KeptUpTo); began != want || err != nil {
 				t.Fatalf("a new life: %v, %v; want %v", began, err, want)
 			}
 		}
@@ -249,7 +249,7 @@ func TestNextNodeSortsIfTheActingCoordinatorDoesNot(t *testing.T) {
 		each(gone, c.kill)
 		c.wait(2 * shipInterval)
 		next := c.nodes[stay[1]]
-		next.sortIfOverdue(next.host.View().Backup())
+		next.maintenance.sortIfOverdue(next.host.View().Backup())
 		packs := c.files("packs/*")
 		if len(packs) == 0 {
 			t.Fatal("it has sorted packs that are new")
@@ -257,7 +257,7 @@ func TestNextNodeSortsIfTheActingCoordinatorDoesNot(t *testing.T) {
 		check(t, os.Rename(packs[0], filepath.Join(c.source.URL, records.PackKey(
 			next.cluster(), 1, time.Now().Add(-2*sortInterval),
 		))))
-		next.sortIfOverdue(next.host.View().Backup())
+		next.maintenance.sortIfOverdue(next.host.View().Backup())
 		if len(c.files("packs/*")) > 0 {
 			t.Error("it has left an old pack")
 		}
@@ -298,8 +298,8 @@ func TestEveryRecoveryIsReconciledOnce(t *testing.T) {
 			view, last := *n.host.View(), forks[len(forks)-1]
 			view.Groups = append([]catalog.Group(nil), view.Groups...)
 			view.Groups[0].Recovery = catalog.Recovery{Index: last.Shared + 1, Epoch: last.Epoch, Forks: forks}
-			check(t, n.reconcile(t.Context(), folder, &view))
-			return n.isReconciled(&view)
+			check(t, n.reconciler.reconcile(t.Context(), folder, &view))
+			return n.reconciler.isReconciled(&view)
 		}
 		if !agrees(catalog.Fork{Epoch: 10, Shared: 1000}) ||
 			!agrees(catalog.Fork{Epoch: 10, Shared: 1}, catalog.Fork{Epoch: 20, Shared: 2000}) {

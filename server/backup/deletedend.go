@@ -74,7 +74,7 @@ func (x *verification) noteDeletion(g *catalog.Group) {
 }
 
 // lostBeforeDeletion fails if the history ends before a deletion that x has noted.
-func (x *verification) lostBeforeDeletion(history *keyspaceHistory) error {
+func (x *verification) lostBeforeDeletion(history *History) error {
 	if !history.hasData() {
 		return nil
 	}

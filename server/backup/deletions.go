@@ -62,11 +62,11 @@ func (r replicaLag) describe() string {
 	return "the last changes"
 }
 
-// BackupLag asks the members of a keyspace what the backup lacks of it. The leader first tries to
+// backupLag asks the members of a keyspace what the backup lacks of it. The leader first tries to
 // ship that.
-func (o keyspaceObserver) BackupLag(ctx context.Context, id flotilla.GroupID) (lag keyspaces.BackupLag) {
-	g, _ := o.host.View().FindGroup(id)
-	if o.syncSeries() == 0 || g.Name == "" {
+func (d *deletions) backupLag(ctx context.Context, id flotilla.GroupID) (lag keyspaces.BackupLag) {
+	g, _ := d.host.View().FindGroup(id)
+	if d.positions.syncSeries() == 0 || g.Name == "" {
 		return lag
 	}
 	ctx, cancel := context.WithTimeout(ctx, 3*shipNowTimeout)
@@ -76,11 +76,11 @@ func (o keyspaceObserver) BackupLag(ctx context.Context, id flotilla.GroupID) (l
 	var isMissingRow, failsRow bool
 	var saving sync.WaitGroup
 	saving.Go(func() {
-		defer o.guard.Recover(id, panicLabel, nil)
+		defer d.guard.Recover(id, panicLabel, nil)
 		isMissingRow = true // the result after a panic
-		isMissingRow, failsRow = o.isMissingRow(ctx, id)
+		isMissingRow, failsRow = d.isMissingRow(ctx, id)
 	})
-	lag = o.lagOfCommands(ctx, &g)
+	lag = d.lagOfCommands(ctx, &g)
 	saving.Wait()
 	if isMissingRow && lag.Lacks == "" {
 		lag.Lacks = isMissingCatalog
@@ -90,11 +90,11 @@ func (o keyspaceObserver) BackupLag(ctx context.Context, id flotilla.GroupID) (l
 }
 
 // lagOfCommands is BackupLag without regard to the catalog.
-func (s *Shipper) lagOfCommands(ctx context.Context, g *catalog.Group) keyspaces.BackupLag {
+func (d *deletions) lagOfCommands(ctx context.Context, g *catalog.Group) keyspaces.BackupLag {
 	var inService []flotilla.NodeID
 	mayServe := slices.Clone(g.Members.Voters)
 	var furthest replicaLag
-	for a := range lagService.Each(ctx, s.host, s.reachedMembers(g), g.ID) {
+	for a := range lagService.Each(ctx, d.host, d.reachedMembers(g), g.ID) {
 		if a.Reply.Confirmed {
 			return keyspaces.BackupLag{
 				Lacks:     a.Reply.describe(),
@@ -123,26 +123,26 @@ func (s *Shipper) lagOfCommands(ctx context.Context, g *catalog.Group) keyspaces
 
 // serveLag answers lagService. Only the commands from before the call count, or else a keyspace
 // under load would always lag.
-func (s *Shipper) serveLag(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (replicaLag, error) {
-	m := s.node.Store().Lookup(id)
-	r, here := s.host.Replica(id)
+func (d *deletions) serveLag(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (replicaLag, error) {
+	m := d.keyspaces.Store().Lookup(id)
+	r, here := d.host.Replica(id)
 	if m == nil || !here || r.Err != nil {
 		return replicaLag{}, nil
 	}
 
-	lag := replicaLag{InService: true, Confirmed: s.leads(id) && s.readsLatest(ctx, id)}
+	lag := replicaLag{InService: true, Confirmed: d.leads(id) && d.readsLatest(ctx, id)}
 	index, revision := m.Latest()
-	if lag.Confirmed && !s.hasShipped(id, index) {
-		s.shipNow(ctx)
+	if lag.Confirmed && !d.coverage.hasShipped(id, index) {
+		d.trigger.shipNow(ctx)
 	}
 
-	at, known, since := s.tracker.position(id)
+	at, known, since := d.positions.position(id)
 	// A follower nearly always has commands that its leader is just about to ship.
-	isLeadersTurn := r.Leader != wire.NoNode && !s.leads(id) && time.Since(timeAt(since)) < followerCheckAfter
-	lag.Lags = !s.hasShipped(id, index) && !isLeadersTurn
-	lag.Failing = s.workErrors.first(workShipping, workBases) != ""
+	isLeadersTurn := r.Leader != wire.NoNode && !d.leads(id) && time.Since(timeAt(since)) < followerCheckAfter
+	lag.Lags = !d.coverage.hasShipped(id, index) && !isLeadersTurn
+	lag.Failing = d.workErrors.first(workShipping, workBases) != ""
 	if lag.Confirmed && known && !lag.Lags {
-		err := s.confirmStored(ctx, at)
+		err := d.looks.confirmStored(ctx, at)
 		lag.Lags = err != nil
 		lag.Failing = lag.Failing || (err != nil && err != errLookPending && err != errMissingAtLocation)
 	}
@@ -152,42 +152,57 @@ func (s *Shipper) serveLag(ctx context.Context, _ flotilla.NodeID, id flotilla.G
 
 // readsLatest makes a linearizable read of a keyspace, and reports whether it has succeeded. A
 // leader then has every command that was acknowledged before the call.
-func (s *Shipper) readsLatest(ctx context.Context, id flotilla.GroupID) bool {
+func (n *Node) readsLatest(ctx context.Context, id flotilla.GroupID) bool {
 	ctx, cancel := context.WithTimeout(ctx, shipNowTimeout)
 	defer cancel()
-	_, err := inside.Unheld(s.host.Group(id)).Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil))
+	_, err := inside.Unheld(n.host.Group(id)).Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil))
 	return err == nil
+}
+
+// coverage answers from the node's memory whether the backup contains a group's writes.
+type coverage struct {
+	*Node
+	positions *Positions
+	forks     *forkDetector
+	audits    *audits
+	saver     *snapshotSaver
 }
 
 // hasShipped reports whether the backup at its present location has all that it is to have of a
 // keyspace, up to index. It goes by the node's memory, and confirmStored asks the location.
-func (s *Shipper) hasShipped(id flotilla.GroupID, index flotilla.Index) bool {
-	s.syncSeries()
-	g, _ := s.host.View().FindGroup(id)
-	at, known, _ := s.tracker.position(id)
+func (c *coverage) hasShipped(id flotilla.GroupID, index flotilla.Index) bool {
+	c.positions.syncSeries()
+	g, _ := c.host.View().FindGroup(id)
+	at, known, _ := c.positions.position(id)
 	if !known {
 		// Only the successor of an unfinished restore has nothing that the backup should have.
 		return g.Stage().AwaitsName()
 	}
-	return !s.isUnverified(id) && s.isFullyShipped(id, &g, at, index)
+	return !c.forks.isUnverified(id) && c.isFullyShipped(id, &g, at, index)
 }
 
-// waitingDeletions is what a node knows of the deletions that await the backup.
-type waitingDeletions struct {
+// deletions is what a node knows of the deletions that await the backup.
+type deletions struct {
+	*Node
+	positions  *Positions
+	coverage   *coverage
+	uploadJobs *uploadJobs
+	looks      *lastLooks
+	trigger    *roundTrigger
+
 	// late has the names of the keyspaces that this node has seen waiting for lateAfter.
-	late  atomic.Pointer[[]string]
-	looks lastLooks
+	late atomic.Pointer[[]string]
 }
 
 // finishDeletions discards the deleted keyspaces once they are shipped, and notes which ones wait
 // for long. It runs until the Shipper stops.
-func (s *Shipper) finishDeletions() {
+func (d *deletions) finishDeletions() {
 	var firstSeen map[flotilla.GroupID]time.Time
-	for ticks.Sleep(s.ctx, shipInterval) == nil {
+	for ticks.Sleep(d.ctx, shipInterval) == nil {
 		waiting := map[flotilla.GroupID]time.Time{}
 		var late []string
-		for g := range s.host.View().Live() {
-			if g.Stage() != stage.Deleting || g.Last.NeedsNoBackup || s.discardIfShipped(g) {
+		for g := range d.host.View().Live() {
+			if g.Stage() != stage.Deleting || g.Last.NeedsNoBackup || d.discardIfShipped(g) {
 				continue
 			}
 			since, seen := firstSeen[g.ID]
@@ -200,37 +215,37 @@ func (s *Shipper) finishDeletions() {
 			}
 		}
 		firstSeen = waiting
-		s.deletions.late.Store(&late)
+		d.late.Store(&late)
 	}
 }
 
 // discardIfShipped discards the deleted keyspace g if this node is the one to do so, and reports
 // whether it has. It wakes no keyspace while the backup lags.
-func (s *Shipper) discardIfShipped(g *catalog.Group) bool {
-	defer s.guard.Recover(g.ID, panicLabel, nil)
-	m := s.node.Store().Lookup(g.ID)
-	r, _ := s.host.Replica(g.ID)
+func (d *deletions) discardIfShipped(g *catalog.Group) bool {
+	defer d.guard.Recover(g.ID, panicLabel, nil)
+	m := d.keyspaces.Store().Lookup(g.ID)
+	r, _ := d.host.Replica(g.ID)
 	// Without a leader any replica tries, since a group that sleeps elects one only on a request.
-	mayAct := s.leads(g.ID) || (r.Leader == wire.NoNode && hasMajority(r.Voters, s.host.Reached()))
+	mayAct := d.leads(g.ID) || (r.Leader == wire.NoNode && hasMajority(r.Voters, d.host.Reached()))
 	if m == nil || !mayAct {
 		return false
 	}
-	if index, _ := m.Latest(); !s.hasShipped(g.ID, index) {
+	if index, _ := m.Latest(); !d.coverage.hasShipped(g.ID, index) {
 		return false
 	}
-	if lacks, _ := s.isMissingRow(s.ctx, g.ID); lacks {
+	if lacks, _ := d.isMissingRow(d.ctx, g.ID); lacks {
 		return false
 	}
 
 	// Lifecycle.Discard checks again, with a quorum. After a failure the next pass tries again.
-	ctx, cancel := context.WithTimeout(s.ctx, finishTimeout)
+	ctx, cancel := context.WithTimeout(d.ctx, finishTimeout)
 	defer cancel()
-	return s.node.Lifecycle().Discard(ctx, g.ID) == nil
+	return d.keyspaces.Lifecycle().Discard(ctx, g.ID) == nil
 }
 
 // findings returns a warning if deletions wait for long. Its text names no node, so the cluster's
 // status shows it once.
-func (d *waitingDeletions) findings(view *catalog.View) []protocol.Finding {
+func (d *deletions) findings(view *catalog.View) []protocol.Finding {
 	late := d.late.Load()
 	if late == nil {
 		return nil
@@ -256,8 +271,8 @@ func (d *waitingDeletions) findings(view *catalog.View) []protocol.Finding {
 }
 
 // reachedMembers returns the members of g that this node can reach.
-func (s *Shipper) reachedMembers(g *catalog.Group) []flotilla.NodeID {
-	return slices.DeleteFunc(s.host.Reached(), func(node flotilla.NodeID) bool {
+func (n *Node) reachedMembers(g *catalog.Group) []flotilla.NodeID {
+	return slices.DeleteFunc(n.host.Reached(), func(node flotilla.NodeID) bool {
 		return !g.Hosted(node)
 	})
 }

@@ -76,7 +76,7 @@ func TestDeletionWaitsForTheBackup(t *testing.T) {
 			c.moveBackup()
 		}},
 		"the backup is stopped first": {1, func(c *cluster, g flotilla.GroupID) {
-			check(c.t, c.nodes[1].ForceStop(c.t.Context()))
+			check(c.t, c.nodes[1].stopper.ForceStop(c.t.Context()))
 			c.wait(3 * shipInterval)
 			c.expectKept(g, true)
 			c.moveBackup()
@@ -192,7 +192,7 @@ func TestLagOfAKeyspaceWithoutAQuorum(t *testing.T) {
 			}
 		}
 		c.wait(2 * shipInterval)
-		lag := keyspaceObserver{s}.BackupLag(t.Context(), g)
+		lag := s.deletions.backupLag(t.Context(), g)
 		if !lag.NoQuorum || lag.Lacks == "" {
 			t.Errorf("the lag is %+v", lag)
 		}
@@ -266,7 +266,7 @@ func TestRestartDoesNotShortenTheLagOfAFailingBackup(t *testing.T) {
 		c.killAll()
 		c.startAll()
 		c.wait(3 * shipInterval)
-		if status := c.leader(g).keyspaceStatus(g); !IsOverdue(status) {
+		if status := c.leader(g).reporter.keyspaceStatus(g); !IsOverdue(status) {
 			t.Errorf("the status is %+v", status)
 		}
 	})

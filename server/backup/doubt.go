@@ -50,7 +50,7 @@ var errClock = fmt.Errorf("%w with certainty", ErrNoMoment)
 // (times) has recorded the commands of that replay.
 func (r *Reader) checkTimes(
 	ctx context.Context,
-	history *keyspaceHistory,
+	history *History,
 	c chain,
 	s *State,
 	times *timeOrder,
@@ -150,7 +150,7 @@ func (r *Reader) readAhead(ctx context.Context, c chain, index wire.Index, times
 // It finds them by replaying the commands. complete says that the replay has reached all of them.
 func (r *Reader) choicesAt(
 	ctx context.Context,
-	history *keyspaceHistory,
+	history *History,
 	f fall,
 	at time.Time,
 ) (choices map[wire.Index]int64, complete bool) {
@@ -203,7 +203,7 @@ func (r *Reader) choicesAt(
 // successor of the keyspace that c restores. A successor is a later keyspace of the same name, and
 // so follows it in histories. If a wrong clock has dated the successor's first base too late, the
 // restore has wrongly chosen the old keyspace.
-func checkSuccessors(histories []*keyspaceHistory, c chain, at time.Time) error {
+func checkSuccessors(histories []*History, c chain, at time.Time) error {
 	restored := slices.Index(histories, historyOf(histories, c))
 	for _, history := range histories[restored+1:] {
 		bases := history.ofKind(records.KindBase)
@@ -240,7 +240,7 @@ func checkSuccessors(histories []*keyspaceHistory, c chain, at time.Time) error 
 
 // explainTimes is given err, the failure to find a chain for the moment m. If m is a time, and the
 // times in one of the histories go backwards, it adds a description of that to err.
-func explainTimes(histories []*keyspaceHistory, m Moment, err error) error {
+func explainTimes(histories []*History, m Moment, err error) error {
 	for _, history := range slices.Backward(histories) {
 		text := newTimeOrder(history).describe(0, wire.MaxNumber)
 		if text != "" && !m.Time.IsZero() && errors.Is(err, ErrNoMoment) {
@@ -260,7 +260,7 @@ func (p *plan) checkSnapshotTimes() {
 		if p.moment.Time.IsZero() || (!used && id != wire.MetadataGroup) {
 			continue
 		}
-		if f, found := newTimeOrder(&keyspaceHistory{p.storedSnapshots(id)}).fallAt(p.moment.Time); found {
+		if f, found := newTimeOrder(&History{p.storedSnapshots(id)}).fallAt(p.moment.Time); found {
 			what := fmt.Sprint("group ", id)
 			if id == wire.MetadataGroup {
 				what = "the list of keyspaces"

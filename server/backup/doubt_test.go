@@ -45,7 +45,7 @@ func forge(t *testing.T, f func(*testing.T, *forged)) {
 		check(t, err)
 		defer target.close()
 		c.killAll()
-		histories, err := c.reader().histories(t.Context(), "a")
+		histories, err := historiesNamed(t.Context(), c.reader(), "a")
 		check(t, err)
 		f(t, &forged{cluster: c, target: target, base: histories[0].ofKind(records.KindBase)[0], began: time.Now()})
 	})
@@ -271,7 +271,7 @@ func TestBaseHidesNoFallAtTheStartOfAnObject(t *testing.T) {
 					if !errors.Is(err, errClock) {
 						t.Errorf("revision %d, %v; it was %d", got.revision, err, f.revisionAt(writes, 360))
 					}
-					histories, err := f.reader().histories(t.Context(), "a")
+					histories, err := historiesNamed(t.Context(), f.reader(), "a")
 					check(t, err)
 					falls := newTimeOrder(histories[0]).falls()
 					if len(falls) != 1 || falls[0].low != f.time(1200).UnixMilli() {
@@ -390,7 +390,7 @@ func TestSuccessorThatIsDatedInTheFutureHidesNothing(t *testing.T) {
 func TestClusterRestoreNamesWhatAWrongClockPutsInDoubt(t *testing.T) {
 	forge(t, func(t *testing.T, f *forged) {
 		f.ship(true, []timedWrite{{10, 0}, {20, 3600}, {30, 0}})
-		catalogs, err := f.reader().newestSnapshots(t.Context())
+		catalogs, err := newestSnapshots(t.Context(), f.reader())
 		check(t, err)
 		e := catalogs[0].Extent
 		for _, at := range []int{3620, 30} {

@@ -28,7 +28,7 @@ func (r *Reader) newExpiryCheck(view *catalog.View) *expiryCheck {
 // hasExpired reports whether the retention may have removed all data of a history, which is given
 // as the inventory has it. Without a catalog the retention period is unknown, so any marker will
 // do.
-func (c *expiryCheck) hasExpired(ctx context.Context, recorded *keyspaceHistory) (bool, error) {
+func (c *expiryCheck) hasExpired(ctx context.Context, recorded *History) (bool, error) {
 	id := recorded.id()
 	if c.view != nil && !isDeleted(c.view, id.Group) {
 		return false, nil

@@ -32,7 +32,7 @@ type fallback struct {
 	moment Moment
 	// usable has the pieces that are not known to be bad, and bad has the others. faults has the
 	// errors that reading the bad ones has given.
-	usable keyspaceHistory
+	usable History
 	bad    []piece
 	faults []error
 }
@@ -47,7 +47,7 @@ type fallback struct {
 //     those times select, which may not be the one at m.
 func (r *Reader) replayWithFallback(
 	ctx context.Context,
-	history *keyspaceHistory,
+	history *History,
 	target chain,
 	m Moment,
 ) (*State, error) {
@@ -159,8 +159,8 @@ func (f *fallback) reachesMoment(c chain, s *State) bool {
 
 // historyOf returns the one of histories to which the chain c belongs. Each history is that of
 // one group.
-func historyOf(histories []*keyspaceHistory, c chain) *keyspaceHistory {
-	return histories[slices.IndexFunc(histories, func(history *keyspaceHistory) bool {
+func historyOf(histories []*History, c chain) *History {
+	return histories[slices.IndexFunc(histories, func(history *History) bool {
 		return history.pieces[0].Group == c.base.Group
 	})]
 }

@@ -43,20 +43,26 @@ func backupLocationOf(b catalog.Backup) backupLocation {
 // is never 0.
 func newSeries() uint64 { return mathrand.Uint64()>>1 | 1 }
 
+// Registry chooses the timeline to which the cluster uploads, and announces it in the bucket.
+type Registry struct {
+	*Node
+	positions *Positions
+}
+
 // chooseFolder chooses the folder for a backup that starts, or moves to another location. In order
 // of preference, it takes:
 //  1. the newest timeline at that location that the cluster remembers shipping to, unless another
 //     history has gone on there;
 //  2. the folder of the cluster's id, if no timeline has used that id;
 //  3. a new timeline.
-func (s *Shipper) chooseFolder(ctx context.Context, t *target) error {
+func (g *Registry) chooseFolder(ctx context.Context, t *target) error {
 	timelines, err := findTimelines(ctx, t.bucket)
 	if err != nil {
 		return err
 	}
 
-	if own, found := s.findOwnTimeline(ctx, timelines); found {
-		s.moveTo(t, own.id)
+	if own, found := g.findOwnTimeline(ctx, timelines); found {
+		g.moveTo(t, own.id)
 		return nil
 	}
 
@@ -64,23 +70,23 @@ func (s *Shipper) chooseFolder(ctx context.Context, t *target) error {
 	// id.
 	idInUse := false
 	for id, timeline := range timelines {
-		idInUse = idInUse || (timeline.cluster == s.cluster() && id != timeline.cluster)
+		idInUse = idInUse || (timeline.cluster == g.cluster() && id != timeline.cluster)
 	}
-	has, err := hasHistory(ctx, t.bucket, s.cluster())
+	has, err := hasHistory(ctx, t.bucket, g.cluster())
 	if err != nil || (!has && !idInUse) {
 		// Unless the listing has failed, no timeline has used the cluster's id. t keeps pointing at
 		// the folder of that id.
 		return err
 	}
-	s.moveTo(t, records.NewTimelineID())
+	g.moveTo(t, records.NewTimelineID())
 	return nil
 }
 
 // findOwnTimeline returns the one of timelines in which a backup to their place would go on. That
 // is the newest which has a series that the cluster remembers, unless another history has gone on
 // there.
-func (s *Shipper) findOwnTimeline(ctx context.Context, timelines map[wire.ClusterID]foundTimeline) (own foundTimeline, found bool) {
-	remembered := s.rememberedSeries(ctx)
+func (g *Registry) findOwnTimeline(ctx context.Context, timelines map[wire.ClusterID]foundTimeline) (own foundTimeline, found bool) {
+	remembered := g.rememberedSeries(ctx)
 	for _, timeline := range timelines {
 		isRemembered := slices.ContainsFunc(timeline.series, func(series uint64) bool { return remembered[series] })
 		if timeline.began > own.began && isRemembered {
@@ -94,12 +100,12 @@ func (s *Shipper) findOwnTimeline(ctx context.Context, timelines map[wire.Cluste
 }
 
 // rememberedSeries returns the series that the catalog or a reachable node remembers.
-func (s *Shipper) rememberedSeries(ctx context.Context) map[uint64]bool {
+func (g *Registry) rememberedSeries(ctx context.Context) map[uint64]bool {
 	var all []uint64
-	for _, location := range locationsOf(s.host.View()) {
+	for _, location := range locationsOf(g.host.View()) {
 		all = append(all, location.Series)
 	}
-	for _, peer := range historyService.Gather(ctx, s.host, s.host.Reached(), historyState{}) {
+	for _, peer := range historyService.Gather(ctx, g.host, g.host.Reached(), historyState{}) {
 		all = append(all, peer.Followed...)
 	}
 	return setOf(all)
@@ -121,31 +127,31 @@ func earlierTimelines(found map[wire.ClusterID]foundTimeline, descendant wire.Cl
 }
 
 // moveTo points t at the folder of a timeline.
-func (s *Shipper) moveTo(t *target, timeline wire.ClusterID) {
+func (g *Registry) moveTo(t *target, timeline wire.ClusterID) {
 	t.timelineID, t.settings.Timeline = timeline, timeline.String()
-	if timeline == s.cluster() {
+	if timeline == g.cluster() {
 		t.settings.Timeline = ""
 	}
 }
 
 // register stores the two objects by which readers find the backup, the marker and the series
 // entry, if they are missing. It reports whether either was missing.
-func (s *Shipper) register(ctx context.Context, t *target) (missing bool, _ error) {
+func (g *Registry) register(ctx context.Context, t *target) (missing bool, _ error) {
 	timelines, err := findTimelines(ctx, t.bucket)
 	if err != nil {
 		return false, err
 	}
 	var keys []string
 	if !slices.Contains(timelines[t.timelineID].series, t.settings.Series) {
-		at := s.timeForSeries(ctx, t, timelines)
-		entry := records.SeriesEntry{Timeline: t.timelineID, Cluster: s.cluster(), Series: t.settings.Series, Time: at}
+		at := g.timeForSeries(ctx, t, timelines)
+		entry := records.SeriesEntry{Timeline: t.timelineID, Cluster: g.cluster(), Series: t.settings.Series, Time: at}
 		keys = append(keys, entry.Key())
 	}
 	if !timelines[t.timelineID].hasMarker {
 		keys = append(keys, records.ClusterKey(t.timelineID))
 	}
 	for _, key := range keys {
-		err = errors.Join(err, t.bucket.Put(ctx, key, strings.NewReader(s.host.View().Identity.ClusterName)))
+		err = errors.Join(err, t.bucket.Put(ctx, key, strings.NewReader(g.host.View().Identity.ClusterName)))
 	}
 	return len(keys) > 0, err
 }
@@ -153,14 +159,14 @@ func (s *Shipper) register(ctx context.Context, t *target) (missing bool, _ erro
 // timeForSeries returns the time for a new series entry of t's timeline. These times put the
 // timelines and their series in order. So the result is later than all that may precede the series,
 // even if a clock has been set back since, as at the revert of a virtual machine.
-func (s *Shipper) timeForSeries(ctx context.Context, t *target, timelines map[wire.ClusterID]foundTimeline) int64 {
+func (g *Registry) timeForSeries(ctx context.Context, t *target, timelines map[wire.ClusterID]foundTimeline) int64 {
 	// A slow listing must not hold the backup up, so the times of the objects are best effort.
 	ctx, cancel := context.WithTimeout(ctx, shipInterval)
 	defer cancel()
 	now := time.Now().UnixMilli()
 	at, isNewTimeline := now, timelines[t.timelineID].began == 0
 	for _, timeline := range timelines {
-		if timeline.cluster == s.cluster() {
+		if timeline.cluster == g.cluster() {
 			at = max(at, timeline.latest.Time+1)
 		}
 		if !isNewTimeline {
@@ -168,8 +174,8 @@ func (s *Shipper) timeForSeries(ctx context.Context, t *target, timelines map[wi
 		}
 		// A timeline of another cluster precedes this one only if it has ended by then (see
 		// lineage).
-		isSetBack := timeline.cluster == s.cluster() && timeline.latest.Time > now
-		isNamesake := timeline.cluster != s.cluster() && timeline.name(ctx, t.bucket) == s.host.View().Identity.ClusterName
+		isSetBack := timeline.cluster == g.cluster() && timeline.latest.Time > now
+		isNamesake := timeline.cluster != g.cluster() && timeline.name(ctx, t.bucket) == g.host.View().Identity.ClusterName
 		if isSetBack || isNamesake {
 			times, _ := timeline.times(ctx, t.bucket)
 			at = max(at, slices.Max(append(times, 0))+1)
@@ -183,15 +189,15 @@ func (s *Shipper) timeForSeries(ctx context.Context, t *target, timelines map[wi
 // have been down then. Without the timeline's series entry, a restore would take the previous
 // timeline for the latest. If the entry is lost afterwards, the periodic audit of the bucket
 // notices.
-func (s *Shipper) ensureRegistered(ctx context.Context, t *target) (err error) {
+func (g *Registry) ensureRegistered(ctx context.Context, t *target) (err error) {
 	if t.registered || t.settings.Timeline == "" {
 		return nil
 	}
 	// If anything has been shipped to this timeline, it was registered before that.
-	if _, shipped := s.tracker.all(); len(shipped) == 0 {
+	if _, shipped := g.positions.all(); len(shipped) == 0 {
 		ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 		defer cancel()
-		_, err = s.register(ctx, t)
+		_, err = g.register(ctx, t)
 	}
 	t.registered = err == nil
 	return err
@@ -200,28 +206,28 @@ func (s *Shipper) ensureRegistered(ctx context.Context, t *target) (err error) {
 // beginTimeline continues the backup in a new timeline, whose id is next. It is called when the
 // present folder, that of t, may hold writes that the cluster has lost. The old folder is kept, so
 // those writes are not overwritten.
-func (s *Shipper) beginTimeline(ctx context.Context, t target, next wire.ClusterID) error {
+func (g *Registry) beginTimeline(ctx context.Context, t target, next wire.ClusterID) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	// Reading the settings brings the local catalog up to date. Do nothing if the backup's settings
 	// have changed meanwhile.
-	if _, err := s.host.Admin().Settings(ctx); err != nil || !s.host.View().Backup().Equal(t.settings) {
+	if _, err := g.host.Admin().Settings(ctx); err != nil || !g.host.View().Backup().Equal(t.settings) {
 		return err
 	}
 
 	left := t.timelineID
-	s.moveTo(&t, next)
+	g.moveTo(&t, next)
 	t.settings.Series = newSeries()
 	t.settings.Continues = 0
-	if err := inside.Admin(s.host).SetBackup(ctx, t.settings); err != nil {
+	if err := inside.Admin(g.host).SetBackup(ctx, t.settings); err != nil {
 		return err
 	}
 
-	s.log.Warn("the backup starts a new timeline, and keeps the earlier one", "life", t.settings.Timeline)
-	_, err := s.register(ctx, &t) // If this fails, ensureRegistered does it later.
+	g.log.Warn("the backup starts a new timeline, and keeps the earlier one", "life", t.settings.Timeline)
+	_, err := g.register(ctx, &t) // If this fails, ensureRegistered does it later.
 	// If group 0 was ever recovered, put a note into the old folder. It says that the cluster has
 	// left that folder, and names the epoch of the last recovery (see reconcile.go).
-	if r := s.host.View().Recovery(); err == nil && r.Epoch != 0 {
+	if r := g.host.View().Recovery(); err == nil && r.Epoch != 0 {
 		err = t.bucket.Put(ctx, records.LeftKey(left, r.Epoch), strings.NewReader(formatTime(time.Now().UnixMilli())))
 	}
 	return err

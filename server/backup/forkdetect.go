@@ -70,6 +70,10 @@ type historyState struct {
 //     there, because the logs show the fork only for a while. The cluster then begins a new
 //     timeline.
 type forkDetector struct {
+	*Node
+	positions    *Positions
+	requestRound func()
+
 	mu sync.Mutex
 	// location identifies the folder that the fields below describe.
 	location backupLocation
@@ -86,44 +90,58 @@ type forkDetector struct {
 	fork string
 }
 
-// lockForkDetector locks the fork detector and returns it, together with the backup's present
-// settings. It resets the detector if the folder has changed or the clock has jumped. The caller
+// lock locks the detector, and returns the backup's present settings. It resets the detector if the folder has changed or the clock has jumped. The caller
 // must unlock it.
-func (s *Shipper) lockForkDetector() (*forkDetector, catalog.Backup) {
-	detector := &s.forkDetector
-	detector.mu.Lock()
-	b, now := s.host.View().Backup(), time.Now()
-	if backupLocationOf(b) != detector.location {
-		detector.location = backupLocationOf(b)
-		detector.fork = ""
-		detector.clockCheckedAt = time.Time{}
+func (d *forkDetector) lock() catalog.Backup {
+	d.mu.Lock()
+	b, now := d.host.View().Backup(), time.Now()
+	if backupLocationOf(b) != d.location {
+		d.location = backupLocationOf(b)
+		d.fork = ""
+		d.clockCheckedAt = time.Time{}
 	}
 	// Start over on the first call for a folder, and after a jump of the clock.
-	checkedAt := detector.clockCheckedAt
+	checkedAt := d.clockCheckedAt
 	if checkedAt.IsZero() || wallClockLead(checkedAt, now) > maxClockJump {
-		detector.startedAt, detector.logEnds = now, s.logEndsOfOtherGroups()
-		detector.listedAt = time.Time{}
-		detector.unverified = map[flotilla.GroupID]unverifiedPiece{}
+		d.startedAt, d.logEnds = now, d.logEndsOfOtherGroups()
+		d.listedAt = time.Time{}
+		d.unverified = map[flotilla.GroupID]unverifiedPiece{}
 	}
-	detector.clockCheckedAt = now
-	return detector, b
+	d.clockCheckedAt = now
+	return b
 }
 
 // forgetListing makes the node list t's folder again before it ships, if that is the present one.
-func (s *Shipper) forgetListing(t *target) {
-	detector, _ := s.lockForkDetector()
-	defer detector.mu.Unlock()
-	if detector.location == backupLocationOf(t.settings) {
-		detector.listedAt = time.Time{}
-		clear(detector.unverified)
+func (d *forkDetector) forgetListing(t *target) {
+	d.lock()
+	defer d.mu.Unlock()
+	if d.location == backupLocationOf(t.settings) {
+		d.listedAt = time.Time{}
+		clear(d.unverified)
 	}
 }
 
-func (s *Shipper) logEndsOfOtherGroups() map[flotilla.GroupID]flotilla.Index {
+// stateAtStart returns when the node began to use the folder, in Unix milliseconds, and where the
+// log of g ended then. isKnown is false for a keyspace, and for a group without a local replica.
+func (d *forkDetector) stateAtStart(g flotilla.GroupID) (startedAt int64, logEnd flotilla.Index, isKnown bool) {
+	d.lock()
+	defer d.mu.Unlock()
+	logEnd, isKnown = d.logEnds[g]
+	return d.startedAt.UnixMilli(), logEnd, isKnown
+}
+
+// markVerified records that the log of g contains the commands of its last piece.
+func (d *forkDetector) markVerified(g flotilla.GroupID) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	delete(d.unverified, g)
+}
+
+func (d *forkDetector) logEndsOfOtherGroups() map[flotilla.GroupID]flotilla.Index {
 	ends := map[flotilla.GroupID]flotilla.Index{}
-	for g := range s.host.View().Live() {
-		if g.Name == "" && g.Hosted(s.host.NodeID()) {
-			if last, _, err := s.host.Group(g.ID).LogEnd(); err == nil {
+	for g := range d.host.View().Live() {
+		if g.Name == "" && g.Hosted(d.host.NodeID()) {
+			if last, _, err := d.host.Group(g.ID).LogEnd(); err == nil {
 				ends[g.ID] = last
 			}
 		}
@@ -140,51 +158,51 @@ func wallClockLead(then, now time.Time) time.Duration {
 
 // mergeHistoryState merges what another node knows of the present series, and returns all that this
 // node knows.
-func (s *Shipper) mergeHistoryState(state historyState) historyState {
-	detector, b := s.lockForkDetector()
-	defer detector.mu.Unlock()
+func (d *forkDetector) mergeHistoryState(state historyState) historyState {
+	b := d.lock()
+	defer d.mu.Unlock()
 	if state.Series == b.Series {
-		detector.fork = cmp.Or(detector.fork, state.Fork)
-		if state.Listed && detector.listedAt.IsZero() {
-			detector.listedAt = time.Now()
+		d.fork = cmp.Or(d.fork, state.Fork)
+		if state.Listed && d.listedAt.IsZero() {
+			d.listedAt = time.Now()
 			for _, pending := range state.Unverified {
 				// The listing may have two last pieces for one group id, under different names. If
 				// one of them is foreign, keep that one.
-				was, twice := detector.unverified[pending.Last.Group]
-				if !twice || !isForeign(s.host.View(), was.Last) {
-					detector.unverified[pending.Last.Group] = pending
+				was, twice := d.unverified[pending.Last.Group]
+				if !twice || !isForeign(d.host.View(), was.Last) {
+					d.unverified[pending.Last.Group] = pending
 				}
 			}
 		}
 	}
 
 	var followed []uint64
-	for series := range s.joinedSeries.Range {
+	for series := range d.positions.joinedSeries.Range {
 		followed = append(followed, series.(uint64))
 	}
 	return historyState{
 		Series:     b.Series,
 		Followed:   followed,
-		Listed:     !detector.listedAt.IsZero(),
-		Unverified: slices.Collect(maps.Values(detector.unverified)),
-		Fork:       detector.fork,
+		Listed:     !d.listedAt.IsZero(),
+		Unverified: slices.Collect(maps.Values(d.unverified)),
+		Fork:       d.fork,
 	}
 }
 
-func (s *Shipper) serveHistory(_ context.Context, _ flotilla.NodeID, state historyState) (historyState, error) {
-	s.syncSeries()
-	return s.mergeHistoryState(state), nil
+func (d *forkDetector) serveHistory(_ context.Context, _ flotilla.NodeID, state historyState) (historyState, error) {
+	d.positions.syncSeries()
+	return d.mergeHistoryState(state), nil
 }
 
 // exchangeHistory sends state to all reachable nodes, and returns what this node knows after
 // merging their replies.
-func (s *Shipper) exchangeHistory(ctx context.Context, state historyState) historyState {
+func (d *forkDetector) exchangeHistory(ctx context.Context, state historyState) historyState {
 	ctx, cancel := context.WithTimeout(ctx, gossipTimeout)
 	defer cancel()
-	for _, reply := range historyService.Gather(ctx, s.host, s.host.Reached(), state) {
-		s.mergeHistoryState(reply)
+	for _, reply := range historyService.Gather(ctx, d.host, d.host.Reached(), state) {
+		d.mergeHistoryState(reply)
 	}
-	return s.mergeHistoryState(state)
+	return d.mergeHistoryState(state)
 }
 
 // ownsFolder reports whether this node may write to the folder: it has been listed, and no fork
@@ -193,22 +211,22 @@ func (s *Shipper) exchangeHistory(ctx context.Context, state historyState) histo
 // For the time followerCheckAfter after the listing, one unverified group also blocks all others,
 // because a fork in one group is a fork in all. This applies only to a group that this node can
 // verify: it has a working replica here, and a majority of its voters is reachable.
-func (s *Shipper) ownsFolder() bool {
-	reached := s.host.Reached()
-	detector, _ := s.lockForkDetector()
-	defer detector.mu.Unlock()
-	for g, pending := range detector.unverified {
-		if isForeign(s.host.View(), pending.Last) {
+func (d *forkDetector) ownsFolder() bool {
+	reached := d.host.Reached()
+	d.lock()
+	defer d.mu.Unlock()
+	for g, pending := range d.unverified {
+		if isForeign(d.host.View(), pending.Last) {
 			// It is group 0 that verifies a foreign piece.
 			g = wire.MetadataGroup
 		}
-		r, here := s.host.Replica(g)
+		r, here := d.host.Replica(g)
 		if here && r.Err == nil && hasMajority(r.Voters, reached) &&
-			time.Since(detector.listedAt) < followerCheckAfter {
+			time.Since(d.listedAt) < followerCheckAfter {
 			return false
 		}
 	}
-	return !detector.listedAt.IsZero() && detector.fork == ""
+	return !d.listedAt.IsZero() && d.fork == ""
 }
 
 // hasMajority reports whether a majority of the voters ids is among the reached nodes.
@@ -218,23 +236,35 @@ func hasMajority(ids, reached []flotilla.NodeID) bool {
 	}).HasQuorum()
 }
 
-func (s *Shipper) isUnverified(g flotilla.GroupID) bool {
-	s.forkDetector.mu.Lock()
-	defer s.forkDetector.mu.Unlock()
-	_, found := s.forkDetector.unverified[g]
+func (d *forkDetector) isUnverified(g flotilla.GroupID) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	_, found := d.unverified[g]
 	return found
+}
+
+// ForkCheck gathers the evidence for the fork detector, and leaves a folder that proves to hold
+// another history. Only the goroutine of the rounds uses it.
+type ForkCheck struct {
+	*Node
+	positions    *Positions
+	forks        *forkDetector
+	heartbeats   *heartbeats
+	registry     *Registry
+	verifier     *pieceVerifier
+	afterListing func(context.Context, *target)
 }
 
 // checkHistory does the remaining work that ownsFolder waits for: it lists the folder, and verifies
 // the unverified groups. If it finds a fork, it has the cluster begin another timeline.
-func (s *Shipper) checkHistory(ctx context.Context, t *target) error {
-	known := s.knownHistory()
+func (c *ForkCheck) checkHistory(ctx context.Context, t *target) error {
+	known := c.forks.knownHistory()
 	if known.Series != t.settings.Series {
 		return nil
 	}
 	if known.needsListing() {
 		var err error
-		known, err = s.obtainListing(ctx, t)
+		known, err = c.obtainListing(ctx, t)
 		if err != nil {
 			return err
 		}
@@ -242,54 +272,54 @@ func (s *Shipper) checkHistory(ctx context.Context, t *target) error {
 
 	fork := known.Fork
 	if fork == "" {
-		fork = s.findForkInLogs(ctx, t, known.Unverified)
+		fork = c.findForkInLogs(ctx, t, known.Unverified)
 	}
 	if fork == "" {
 		return nil
 	}
-	return s.leaveForkedFolder(ctx, t, fork)
+	return c.leaveForkedFolder(ctx, t, fork)
 }
 
 // knownHistory returns what this node knows of the folder, by merging an empty state.
-func (s *Shipper) knownHistory() historyState { return s.mergeHistoryState(historyState{}) }
+func (d *forkDetector) knownHistory() historyState { return d.mergeHistoryState(historyState{}) }
 
 // needsListing reports whether the node has neither the result of a listing nor knows of a fork.
 func (h historyState) needsListing() bool { return !h.Listed && h.Fork == "" }
 
 // obtainListing gets the result of a listing of the folder from a peer, or else lists the folder.
 // It returns what this node knows afterwards.
-func (s *Shipper) obtainListing(ctx context.Context, t *target) (historyState, error) {
-	s.fetchAllPositions(ctx, t)
-	known := s.exchangeHistory(ctx, historyState{})
+func (c *ForkCheck) obtainListing(ctx context.Context, t *target) (historyState, error) {
+	c.positions.fetchAllPositions(ctx, t)
+	known := c.forks.exchangeHistory(ctx, historyState{})
 	if known.needsListing() {
-		state, err := s.listHistory(ctx, t)
+		state, err := c.listHistory(ctx, t)
 		if err != nil {
 			return known, err
 		}
-		known = s.mergeHistoryState(state)
+		known = c.forks.mergeHistoryState(state)
 	}
 	// Also read from the bucket when each keyspace's backup was last found complete.
-	s.loadWatermarks(ctx, t)
+	c.afterListing(ctx, t)
 	return known, nil
 }
 
 // findForkInLogs verifies the pieces against the logs of their groups. It returns a description of
 // a fork, or "" if it finds none.
-func (s *Shipper) findForkInLogs(ctx context.Context, t *target, pieces []unverifiedPiece) string {
-	if s.verifyPieces(ctx, t, pieces) == "" {
+func (c *ForkCheck) findForkInLogs(ctx context.Context, t *target, pieces []unverifiedPiece) string {
+	if c.verifier.verifyPieces(ctx, t, pieces) == "" {
 		return ""
 	}
 	// The sign of a fork may be false. A peer may have shipped the piece after this node last
 	// fetched the positions. If the leader's clock was ahead, the commands in the log are dated
 	// later than that piece, and so look like those of another history. So fetch the positions and
 	// check again.
-	s.fetchAllPositions(ctx, t)
-	return s.verifyPieces(ctx, t, pieces)
+	c.positions.fetchAllPositions(ctx, t)
+	return c.verifier.verifyPieces(ctx, t, pieces)
 }
 
 // leaveForkedFolder tells the peers of the fork, marks the folder, and moves on to a new timeline.
-func (s *Shipper) leaveForkedFolder(ctx context.Context, t *target, fork string) error {
-	s.exchangeHistory(ctx, historyState{Series: t.settings.Series, Fork: fork})
+func (c *ForkCheck) leaveForkedFolder(ctx context.Context, t *target, fork string) error {
+	c.forks.exchangeHistory(ctx, historyState{Series: t.settings.Series, Fork: fork})
 	err := fmt.Errorf("the backup has another history of this cluster: %s", fork)
 	if !t.forkMarked {
 		bounded, cancel := context.WithTimeout(ctx, shipInterval)
@@ -299,18 +329,18 @@ func (s *Shipper) leaveForkedFolder(ctx context.Context, t *target, fork string)
 		t.forkMarked = putErr == nil
 	}
 	switch {
-	case !s.catalogHasLeader():
+	case !c.catalogHasLeader():
 		return err // No life can begin without group 0, so report the fork.
-	case !s.leads(wire.MetadataGroup):
+	case !c.leads(wire.MetadataGroup):
 		return nil // The leader of group 0 begins the life, or reports why it cannot.
 	}
 
 	// A node that was given up must not begin a timeline, which would pass for the latest.
-	if shutOut := t.checkNotShutOut(ctx, s.host.View(), s.host.NodeID()); errors.Is(shutOut, errShutOut) {
+	if shutOut := checkNotShutOut(ctx, t, c.host.View(), c.host.NodeID()); errors.Is(shutOut, errShutOut) {
 		return shutOut
 	}
 	// Nor must a clone, to which its running original's uploads look like a fork.
-	if refusal := s.checkHeartbeat(ctx, t); refusal != nil {
+	if refusal := c.heartbeats.checkHeartbeat(ctx, t); refusal != nil {
 		return errors.Join(err, refusal)
 	}
 
@@ -319,34 +349,32 @@ func (s *Shipper) leaveForkedFolder(ctx context.Context, t *target, fork string)
 	// one, so that a recovery may take data from the old one. Use it only if the cluster has been
 	// recovered from the loss of nodes. A timeline that was left only because of a revert must not
 	// supply data.
-	if r := s.host.View().Recovery(); r.Index != 0 || len(r.Gone) > 0 {
+	if r := c.host.View().Recovery(); r.Index != 0 || len(r.Gone) > 0 {
 		next = records.NextTimelineID(t.timelineID)
 	}
-	if failure := s.beginTimeline(ctx, *t, next); failure != nil {
+	if failure := c.registry.beginTimeline(ctx, *t, next); failure != nil {
 		return errors.Join(err, failure)
 	}
-	s.log.Warn("the backup has another history of this cluster", "reason", fork)
+	c.log.Warn("the backup has another history of this cluster", "reason", fork)
 	return nil
 }
 
-func (s *Shipper) leads(g flotilla.GroupID) bool {
-	r, _ := s.host.Replica(g)
-	return r.Leader == s.host.NodeID() && r.Err == nil
+func (n *Node) leads(g flotilla.GroupID) bool {
+	r, _ := n.host.Replica(g)
+	return r.Leader == n.host.NodeID() && r.Err == nil
 }
 
 // listHistory lists the folder, and returns the last piece of each group as unverified. If the
 // folder marks a group as deleted (with a piece of records.KindEnded) and the catalog does not, it
 // returns that marker as the group's last piece. It sets Fork in the result if the listing alone
 // proves a fork.
-func (s *Shipper) listHistory(ctx context.Context, t *target) (historyState, error) {
-	ctx, cancel := s.whileFollowed(ctx, t.settings)
+func (c *ForkCheck) listHistory(ctx context.Context, t *target) (historyState, error) {
+	ctx, cancel := c.whileFollowed(ctx, t.settings)
 	defer cancel()
-	detector, _ := s.lockForkDetector()
-	startedAt := detector.startedAt.UnixMilli()
-	detector.mu.Unlock()
+	startedAt, _, _ := c.forks.stateAtStart(wire.MetadataGroup)
 	state := historyState{Series: t.settings.Series, Listed: true}
 	// Stop if the cluster was recovered without this node.
-	if err := t.checkNotShutOut(ctx, s.host.View(), s.host.NodeID()); err != nil {
+	if err := checkNotShutOut(ctx, t, c.host.View(), c.host.NodeID()); err != nil {
 		return state, err
 	}
 
@@ -357,20 +385,20 @@ func (s *Shipper) listHistory(ctx context.Context, t *target) (historyState, err
 	}
 
 	// The inventory is a stored list of objects, which a Reader can use in place of a listing.
-	r := readerOf(t.bucket, t.timelineID)
+	r := t.reader()
 	// A node that starts without its peers is often about to be recovered.
-	defer t.comparisons.share(r)()
-	visit := func(history *keyspaceHistory) error {
+	defer c.indexes.share(r)()
+	visit := func(history *History) error {
 		last := slices.MaxFunc(history.pieces, func(a, b piece) int {
 			return cmp.Or(cmp.Compare(a.To, b.To), cmp.Compare(a.Last, b.Last))
 		})
 		// The folder says that the group was deleted, and the catalog does not. That piece is then
 		// the one to verify.
-		if ends := history.ofKind(records.KindEnded); len(ends) > 0 && isForeign(s.host.View(), ends[0].Extent) {
+		if ends := history.ofKind(records.KindEnded); len(ends) > 0 && isForeign(c.host.View(), ends[0].Extent) {
 			last = ends[0]
 		}
 		state.Unverified = append(state.Unverified, unverifiedPiece{last.Extent, startedAt})
-		if len(history.ofKind(records.KindEnded)) == 0 && hasReusedID(s.host.View(), last.Extent) {
+		if len(history.ofKind(records.KindEnded)) == 0 && hasReusedID(c.host.View(), last.Extent) {
 			state.Fork = "the catalog has never had its keyspace " + last.Name
 		}
 		// Revisions that fall or jump without a reason show that the folder mixes two histories.
@@ -393,7 +421,7 @@ func (s *Shipper) listHistory(ctx context.Context, t *target) (historyState, err
 		ctx, cancel := context.WithTimeout(ctx, shipInterval)
 		defer cancel()
 		_ = (&inventory{complete: true}).store(ctx, t.bucket, t.timelineID)
-		_ = t.raiseSortedUpTo(ctx, s.host.View())
+		_ = t.raiseSortedUpTo(ctx, c.host.View())
 	}
 	return state, err
 }
@@ -430,10 +458,10 @@ func subjectOf(e records.Extent) string {
 	return "keyspace " + e.Name
 }
 
-// readerOf returns a Reader of a timeline for use on a node, which has no private key to decrypt
+// NewReader returns a Reader of a timeline for use on a node, which has no private key to decrypt
 // with. The Reader's marker is the object that announces the timeline in the bucket. As long as
 // that object can be downloaded, a pack that cannot be downloaded does not fail a listing.
-func readerOf(b bucket.Bucket, timeline wire.ClusterID) *Reader {
+func NewReader(b bucket.Bucket, timeline wire.ClusterID) *Reader {
 	return &Reader{
 		bucket:     retryingBucket{b},
 		timelineID: timeline,
@@ -444,7 +472,7 @@ func readerOf(b bucket.Bucket, timeline wire.ClusterID) *Reader {
 // eachGroup calls visit with the pieces of each group, first for the keyspaces and then for the
 // other groups. Like a restore, it finds both the sorted pieces and those in packs. need says
 // whether it looks for the whole history or only for the pieces of the newest state.
-func (r *Reader) eachGroup(ctx context.Context, need scope, visit func(*keyspaceHistory) error) error {
+func (r *Reader) eachGroup(ctx context.Context, need scope, visit func(*History) error) error {
 	if err := r.eachKeyspace(ctx, "", need, visit); err != nil {
 		return err
 	}
@@ -454,10 +482,10 @@ func (r *Reader) eachGroup(ctx context.Context, need scope, visit func(*keyspace
 // whileFollowed returns a context for long work under the backup settings b. It ends when the
 // catalog has other settings, or after maintenanceTimeout. This lets an operator leave a hanging
 // bucket for another.
-func (s *Shipper) whileFollowed(ctx context.Context, b catalog.Backup) (context.Context, context.CancelFunc) {
+func (n *Node) whileFollowed(ctx context.Context, b catalog.Backup) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithTimeout(ctx, maintenanceTimeout)
-	s.tasks.Go(func() {
-		for view := range s.host.Topology(ctx) {
+	n.tasks.Go(func() {
+		for view := range n.host.Topology(ctx) {
 			if !view.Backup().Equal(b) {
 				cancel()
 			}

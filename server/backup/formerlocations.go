@@ -25,17 +25,25 @@ import (
 // A backup is often moved because its location is gone, so a visit that fails is no finding. It is
 // repeated, at longer and longer intervals, for the retention period.
 
+// FormerLocations visits and reports the locations that the backup has left.
+type FormerLocations struct {
+	*Node
+	heartbeats    *heartbeats
+	missingWrites *MissingWrites
+	search        *lossSearch
+}
+
 // visitFormerLocations makes the visits that are due, until the Shipper stops. It holds no lock
 // while it reads a former location, which may hang.
-func (s *Shipper) visitFormerLocations() {
+func (l *FormerLocations) visitFormerLocations() {
 	lastTry := map[uint64]time.Time{}
-	for syncutil.Sleep(s.ctx, shipInterval) == nil {
-		locations := locationsOf(s.host.View())
+	for syncutil.Sleep(l.ctx, shipInterval) == nil {
+		locations := locationsOf(l.host.View())
 		present := locations[len(locations)-1]
 		// The newest come first, because their records know which of the older ones are done.
 		for i, former := range slices.Backward(locations[:len(locations)-1]) {
-			record := s.missingWrites.shown.Load() // It is nil unless this node leads group 0.
-			if record == nil || s.missingWrites.shownFor.Load() != backupLocationOf(present) {
+			record := l.missingWrites.shown.Load() // It is nil unless this node leads group 0.
+			if record == nil || l.missingWrites.shownFor.Load() != backupLocationOf(present) {
 				break
 			}
 			v := record.visitOf(former.Series)
@@ -46,7 +54,7 @@ func (s *Shipper) visitFormerLocations() {
 			if v.Ended || hasReturned || !isVisitDue(v, lastTry[v.Series]) {
 				continue
 			}
-			s.visitFormerLocation(v, former, locations[i+1], present)
+			l.visitFormerLocation(v, former, locations[i+1], present)
 			lastTry[v.Series] = time.Now()
 		}
 	}
@@ -62,21 +70,21 @@ func isVisitDue(v records.Visit, lastTry time.Time) bool {
 
 // visitFormerLocation does what v has left to do at the location former, which the backup has left
 // for next. It stores the result in the record of the present location.
-func (s *Shipper) visitFormerLocation(v records.Visit, former, next, present catalog.Backup) {
-	ctx, cancel := s.whileFollowed(s.ctx, present)
+func (l *FormerLocations) visitFormerLocation(v records.Visit, former, next, present catalog.Backup) {
+	ctx, cancel := l.whileFollowed(l.ctx, present)
 	defer cancel()
 	// The function may outlast readTimelines, so it hands its result over through a channel.
 	compared := make(chan missingWritesRecord, 1)
 	isCompared := v.Compared
-	err := s.readTimelines(ctx, former, reachTimeout, func(ctx context.Context, t *target, found map[wire.ClusterID]foundTimeline) error {
+	err := l.readTimelines(ctx, former, reachTimeout, func(ctx context.Context, t *target, found map[wire.ClusterID]foundTimeline) error {
 		if !isCompared {
-			record, err := s.compareFormerLocation(ctx, t, found[t.timelineID])
+			record, err := l.compareFormerLocation(ctx, t, found[t.timelineID])
 			if err != nil {
 				return err
 			}
 			compared <- record
 		}
-		return s.leaveNote(ctx, t, next)
+		return l.leaveNote(ctx, t, next)
 	})
 	if ctx.Err() != nil {
 		return
@@ -89,21 +97,21 @@ func (s *Shipper) visitFormerLocation(v records.Visit, former, next, present cat
 	v.Ended = err == nil
 	if err != nil && v.FailingSince == 0 {
 		v.FailingSince = time.Now().UnixMilli()
-		s.log.Warn("the backup's former location cannot be used, and is tried again later", "error", err)
+		l.log.Warn("the backup's former location cannot be used, and is tried again later", "error", err)
 	} else if err != nil {
 		keep := max(time.Duration(present.KeepSeconds)*time.Second, DefaultKeep)
 		v.Ended = time.Since(timeAt(v.FailingSince)) > keep
 	}
 
-	unlock, err := s.missingWrites.lock(ctx)
+	unlock, err := l.missingWrites.lock(ctx)
 	if err != nil {
 		return
 	}
 	defer unlock()
-	if !s.leads(wire.MetadataGroup) {
+	if !l.leads(wire.MetadataGroup) {
 		return
 	}
-	s.runReview(ctx, present, func(record *missingWritesRecord) (mustBeStored bool) {
+	l.missingWrites.runReview(ctx, present, func(record *missingWritesRecord) (mustBeStored bool) {
 		if len(compared) > 0 {
 			record.takeOver(<-compared, former)
 			v.Compared = true
@@ -115,18 +123,18 @@ func (s *Shipper) visitFormerLocation(v records.Visit, former, next, present cat
 
 // compareFormerLocation returns the record of the former location t, with the entries of the
 // timeline left, which is the cluster's last there.
-func (s *Shipper) compareFormerLocation(ctx context.Context, t *target, left foundTimeline) (missingWritesRecord, error) {
-	_, record, err := s.loadMissingWrites(ctx, t)
+func (l *FormerLocations) compareFormerLocation(ctx context.Context, t *target, left foundTimeline) (missingWritesRecord, error) {
+	_, record, err := l.search.loadMissingWrites(ctx, t)
 	if err != nil {
 		return record, err
 	}
 	left.id = t.timelineID // The place may have lost the objects that announce the life.
-	entries, err := s.listEnds(ctx, t, left)
+	entries, err := l.search.listEnds(ctx, t, left)
 	if err != nil {
 		return record, err
 	}
 	record.add(entries...)
-	err = s.judgeUndecided(ctx, t, &record)
+	err = l.search.judgeUndecided(ctx, t, &record)
 	return record, err
 }
 
@@ -138,25 +146,25 @@ func knowsAllLocations(view *catalog.View) bool {
 
 // handleShowLeftTimelines leaves out the locations from which another cluster keeps this one out.
 // The answer leads to purges, and what a clone has deleted may be in use at its original.
-func (s *Shipper) handleShowLeftTimelines(ctx context.Context, _ ops.None) (left ops.LeftTimelines, _ error) {
-	view := s.host.View()
+func (l *FormerLocations) handleShowLeftTimelines(ctx context.Context, _ ops.None) (left ops.LeftTimelines, _ error) {
+	view := l.host.View()
 	present := view.Backup()
 	left.KnowsAllLocations = knowsAllLocations(view)
 	for _, f := range view.FormerBackups() {
-		if s.isExcluded(catalog.Backup{To: f.To, Endpoint: f.Endpoint}) {
+		if l.heartbeats.isExcluded(catalog.Backup{To: f.To, Endpoint: f.Endpoint}) {
 			left.KnowsAllLocations = false
 			continue
 		}
 		timeline := ops.LeftTimeline{
 			Location: ops.FormerLocation{Location: f.To, Endpoint: f.Endpoint},
-			Timeline: cmp.Or(f.Timeline, s.cluster().String()),
+			Timeline: cmp.Or(f.Timeline, l.cluster().String()),
 		}
 		if !isAt(present, f.To, f.Endpoint) && !slices.Contains(left.Timelines, timeline) {
 			left.Timelines = append(left.Timelines, timeline)
 		}
 	}
 
-	earlier, err := s.earlierTimelines(ctx, present)
+	earlier, err := l.earlierTimelines(ctx, present)
 	for _, id := range earlier {
 		location := ops.FormerLocation{Location: present.To, Endpoint: present.Endpoint}
 		left.Timelines = append(left.Timelines, ops.LeftTimeline{Location: location, Timeline: id.String(), AtPresentLocation: true})
@@ -167,15 +175,15 @@ func (s *Shipper) handleShowLeftTimelines(ctx context.Context, _ ops.None) (left
 
 // earlierTimelines returns the predecessors of the present timeline at its location. A deletion
 // waits for it, so it gives up soon.
-func (s *Shipper) earlierTimelines(ctx context.Context, present catalog.Backup) ([]wire.ClusterID, error) {
+func (l *FormerLocations) earlierTimelines(ctx context.Context, present catalog.Backup) ([]wire.ClusterID, error) {
 	if present.IsZero() {
 		return nil, nil
-	} else if s.isExcluded(present) {
+	} else if l.heartbeats.isExcluded(present) {
 		return nil, errOtherCluster
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*shipNowTimeout)
 	defer cancel()
-	t, err := s.open(present)
+	t, err := l.open(present)
 	if err != nil {
 		return nil, err
 	}
@@ -189,7 +197,7 @@ func (s *Shipper) earlierTimelines(ctx context.Context, present catalog.Backup) 
 	if !isRegistered {
 		return nil, errors.New("the current timeline is not registered yet")
 	}
-	timelines, err := lineage(ctx, t.bucket, all, own, own.name(ctx, t.bucket), 0)
+	timelines, err := FindLineage(ctx, t.bucket, all, own, own.name(ctx, t.bucket), 0)
 	if err != nil {
 		return nil, err
 	}

@@ -15,7 +15,7 @@ import (
 
 func (c *cluster) stopBackup() {
 	c.t.Helper()
-	c.retry(func(ctx context.Context, s *Shipper) error { return s.Configure(ctx, catalog.Backup{}) })
+	c.retry(func(ctx context.Context, s *Shipper) error { return s.configurer.Configure(ctx, catalog.Backup{}) })
 	c.wait(shipInterval)
 }
 
@@ -176,7 +176,7 @@ func TestARestoreWarnsOfADeletionWhileTheBackupWasAway(t *testing.T) {
 			}
 		}
 
-		left, err := c.nodes[1].handleShowLeftTimelines(t.Context(), ops.None{})
+		left, err := c.nodes[1].former.handleShowLeftTimelines(t.Context(), ops.None{})
 		elsewhere := slices.DeleteFunc(left.Timelines, func(l ops.LeftTimeline) bool { return l.AtPresentLocation })
 		if err != nil || !left.KnowsAllLocations || len(elsewhere) != 1 || elsewhere[0].Location.Location != between {
 			t.Errorf("the lives at former places are %+v: %v", elsewhere, err)

@@ -37,7 +37,7 @@ func TestAFullBucketCanBeFreed(t *testing.T) {
 		if after := len(c.files("keyspaces/a/*/*")); after >= before {
 			t.Errorf("of %d objects, %d are left", before, after)
 		}
-		check(t, c.nodes[1].ForceStop(t.Context()))
+		check(t, c.nodes[1].stopper.ForceStop(t.Context()))
 		c.expect("a", Moment{}, last)
 	})
 }

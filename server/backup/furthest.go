@@ -31,7 +31,7 @@ func (p *plan) furthestState(ctx context.Context, id wire.GroupID) (s *State, fa
 		if err := p.relist(ctx, source.history); err != nil {
 			return err
 		}
-		if c, lost := p.chainOf([]*keyspaceHistory{source.history}); lost == nil && c.end.To >= source.chain.end.To {
+		if c, lost := p.chainOf([]*History{source.history}); lost == nil && c.end.To >= source.chain.end.To {
 			source.chain = c
 		}
 		return err
@@ -67,7 +67,7 @@ func (p *plan) replayListed(ctx context.Context, source *keyspaceSource, failed 
 	}
 
 	source.fromInventory = false
-	c, err := p.chainOf([]*keyspaceHistory{source.history})
+	c, err := p.chainOf([]*History{source.history})
 	if err != nil {
 		return nil, err
 	}

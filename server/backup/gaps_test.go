@@ -54,14 +54,14 @@ func TestRekeyingLeavesNoGap(t *testing.T) {
 
 // A replica that is cut off can ship a base long after the keyspace has left that state.
 func TestLateBaseDoesNotReachIntoAGap(t *testing.T) {
-	l := &keyspaceHistory{[]piece{
+	l := &History{[]piece{
 		{Kind: records.KindBase, To: 1, First: 100, Last: 100},
 		{Kind: records.KindChanges, From: 1, To: 5, First: 200, Last: 200},
 		{Kind: records.KindBase, To: 5, First: 800, Last: 800},
 		{Kind: records.KindBase, To: 9, First: 900, Last: 900},
 	}}
 	for _, at := range []int64{500, 850} {
-		c, err := chooseChain([]*keyspaceHistory{l}, Moment{Time: time.UnixMilli(at)})
+		c, err := chooseChain([]*History{l}, Moment{Time: time.UnixMilli(at)})
 		if !errors.Is(err, ErrNoMoment) {
 			t.Errorf("at %d: the state at index %d, %v", at, c.end.To, err)
 		}
@@ -81,7 +81,7 @@ func TestReplicaWithoutALeaderSaysWhatWasShipped(t *testing.T) {
 		c.kill(1)
 		c.kill(2)
 		c.wait(time.Minute)
-		if b := c.nodes[3].node.Figures()[0].Backup; b == nil || b.Revision != m.revision {
+		if b := c.nodes[3].keyspaces.Figures()[0].Backup; b == nil || b.Revision != m.revision {
 			t.Errorf("%+v", b)
 		}
 	})
@@ -106,10 +106,10 @@ func TestGapIsLoggedOnce(t *testing.T) {
 		synctest.Wait()
 		s.log = slog.New(slog.NewTextHandler(&log, nil))
 		c.setBucketUp(false)
-		s.tracker.mu.Lock()
+		s.positions.mu.Lock()
 		// the log of a restored keyspace begins later
-		s.tracker.positions[g] = position{Group: g, Name: "a", BaseAt: 1}
-		s.tracker.mu.Unlock()
+		s.positions.positions[g] = position{Group: g, Name: "a", BaseAt: 1}
+		s.positions.mu.Unlock()
 		c.apply(g, put("k", "1", 0))
 		c.wait(3 * shipInterval)
 		synctest.Wait()
@@ -122,7 +122,7 @@ func TestGapIsLoggedOnce(t *testing.T) {
 // A command has the time at which its leader proposed it. So the first one after a base can be
 // older than the base.
 func TestGapEndsAtABaseWhateverTheTimes(t *testing.T) {
-	l := &keyspaceHistory{[]piece{
+	l := &History{[]piece{
 		{Kind: records.KindBase, To: 1, First: 100, Last: 100},
 		{Kind: records.KindBase, To: 9, First: 900, Last: 900},
 		{Kind: records.KindChanges, From: 9, To: 12, First: 899, Last: 950},
@@ -147,7 +147,7 @@ func TestNewKeyspaceContinuesFromItsFirstBaseAfterACrashOfAllNodes(t *testing.T)
 		c.wait(3 * shipInterval)
 
 		c.expect("new", Moment{Time: first.time}, first)
-		histories, err := c.reader().histories(t.Context(), "new")
+		histories, err := historiesNamed(t.Context(), c.reader(), "new")
 		check(t, err)
 		if bases := histories[0].ofKind(records.KindBase); len(bases) != 1 {
 			t.Errorf("the keyspace has %d bases", len(bases))
@@ -167,7 +167,7 @@ func TestBackupResumesAfterACrashWheneverTheLogHasTheCommands(t *testing.T) {
 				c.startAll()
 				first := c.apply(g, put("k", "1", 0))
 				if setsAside {
-					_, err := c.nodes[1].node.Lifecycle().SetAside(t.Context(), "a")
+					_, err := c.nodes[1].keyspaces.Lifecycle().SetAside(t.Context(), "a")
 					check(t, err)
 				}
 				for size := 0; size <= records.MaxPackBytes && !setsAside; size += 1 << 20 {
@@ -210,7 +210,7 @@ func TestFirstPositionIsStoredBeforeTheNextPackOfABacklog(t *testing.T) {
 		c.create("new")
 		s := c.leader(busy)
 		for range 6 {
-			_, err := s.node.Propose(t.Context(), s.host.Group(busy), put("k", strings.Repeat("v", maxShareBytes/4), 0))
+			_, err := s.keyspaces.Propose(t.Context(), s.host.Group(busy), put("k", strings.Repeat("v", maxShareBytes/4), 0))
 			check(t, err)
 		}
 		c.wait(shipInterval)
@@ -251,11 +251,11 @@ func TestRestartKeepsTheLogForTheBackup(t *testing.T) {
 }
 
 func TestListedEndOfAReplacedKeyspaceCanBeRestored(t *testing.T) {
-	replaced := &keyspaceHistory{[]piece{
+	replaced := &History{[]piece{
 		{Kind: records.KindBase, Group: 2, To: 1, First: 100, Last: 100},
 		{Kind: records.KindChanges, Group: 2, From: 1, To: 5, First: 200, Last: 510},
 	}}
-	histories := []*keyspaceHistory{
+	histories := []*History{
 		replaced,
 		{[]piece{{Kind: records.KindBase, Group: 3, To: 1, First: 500, Last: 900}}},
 	}

@@ -38,6 +38,9 @@ var errGoneNodeWrites = errors.New("a node that was given up still uploads")
 
 // goneNodes is what a node knows of the markers in the present folder.
 type goneNodes struct {
+	*Node
+	forks *forkDetector
+
 	marked atomic.Pointer[goneMarkers]
 	// These are the times of the last searches for uploads. The rounds own the first, and
 	// runMaintenance the second.
@@ -55,17 +58,17 @@ type goneMarkers struct {
 
 // markGone returns the markers of the gone nodes in t's folder, and stores those that are missing.
 // It makes requests only the first time for a folder and a set of nodes.
-func (s *Shipper) markGone(ctx context.Context, t *target) (*goneMarkers, error) {
+func (g *goneNodes) markGone(ctx context.Context, t *target) (*goneMarkers, error) {
 	markers := &goneMarkers{
 		location: backupLocationOf(t.settings),
-		nodes:    s.host.View().Recovery().Gone,
+		nodes:    g.host.View().Recovery().Gone,
 		lastPack: map[wire.NodeID]int64{},
 		readAt:   time.Now(),
 	}
 	if len(markers.nodes) == 0 {
 		return markers, nil
 	}
-	known := s.gone.marked.Load()
+	known := g.marked.Load()
 	if known != nil && known.location == markers.location && slices.Equal(known.nodes, markers.nodes) {
 		return known, nil
 	}
@@ -78,7 +81,7 @@ func (s *Shipper) markGone(ctx context.Context, t *target) (*goneMarkers, error)
 	if err := markers.storeMissing(ctx, t); err != nil {
 		return nil, err
 	}
-	s.gone.marked.Store(markers)
+	g.marked.Store(markers)
 	return markers, nil
 }
 
@@ -132,8 +135,8 @@ func (g *goneMarkers) storeMissing(ctx context.Context, t *target) error {
 
 // checkPacksOfGone records a fork, and returns errGoneNodeWrites, if a gone node has uploaded one
 // of the packs after it got its marker.
-func (s *Shipper) checkPacksOfGone(ctx context.Context, t *target, packs []bucket.Object) error {
-	markers, err := s.markGone(ctx, t)
+func (g *goneNodes) checkPacksOfGone(ctx context.Context, t *target, packs []bucket.Object) error {
+	markers, err := g.markGone(ctx, t)
 	if err != nil {
 		return err
 	}
@@ -141,7 +144,7 @@ func (s *Shipper) checkPacksOfGone(ctx context.Context, t *target, packs []bucke
 		createdAt, _ := records.PackTime(o.Key)
 		node := records.PackNode(o.Key)
 		if last, gone := markers.lastPack[node]; gone && createdAt > last {
-			s.noteFork(t.settings, fmt.Sprintf("node %d has uploaded changes after it was given up", node))
+			g.forks.noteFork(t.settings, fmt.Sprintf("node %d has uploaded changes after it was given up", node))
 			return errGoneNodeWrites
 		}
 	}
@@ -149,9 +152,9 @@ func (s *Shipper) checkPacksOfGone(ctx context.Context, t *target, packs []bucke
 }
 
 // noteFork records evidence of a fork. The next round of shipping then leaves the folder.
-func (s *Shipper) noteFork(settings catalog.Backup, evidence string) {
-	s.mergeHistoryState(historyState{Series: settings.Series, Fork: evidence})
-	s.requestRound()
+func (d *forkDetector) noteFork(settings catalog.Backup, evidence string) {
+	d.mergeHistoryState(historyState{Series: settings.Series, Fork: evidence})
+	d.requestRound()
 }
 
 // isSearchDue reports whether to look for uploads of gone nodes again. last is the time of the
@@ -165,33 +168,41 @@ func (g *goneMarkers) isSearchDue(last *time.Time) bool {
 	return true
 }
 
+// areMarked reports whether this node has read or stored the markers of any folder.
+func (g *goneNodes) areMarked() bool { return g.marked.Load() != nil }
+
+// isCatalogSearchDue reports whether to look for catalogs of gone nodes again, and if so, notes the
+// time of that search. It requires areMarked.
+func (g *goneNodes) isCatalogSearchDue() bool {
+	return g.marked.Load().isSearchDue(&g.catalogsSearchedAt)
+}
+
 // shutOutGone begins each round. It marks the gone nodes, and looks for their later packs if that
 // is due, so that the round ships nothing to a folder that they have spoilt.
-func (s *Shipper) shutOutGone(ctx context.Context, t *target) error {
-	markers, err := s.markGone(ctx, t)
-	if err != nil || !markers.isSearchDue(&s.gone.packsSearchedAt) {
+func (g *goneNodes) shutOutGone(ctx context.Context, t *target) error {
+	markers, err := g.markGone(ctx, t)
+	if err != nil || !markers.isSearchDue(&g.packsSearchedAt) {
 		return err
 	}
 	// A search that fails must not stop the backup. The next sorting repeats it, and reports that.
 	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
 	defer cancel()
 	packs, _ := listPacksFrom(ctx, t.bucket, t.timelineID, time.Now().Add(-recentPacksAge).UnixMilli())
-	_ = s.checkPacksOfGone(ctx, t, packs) // It records a fork, on which the round acts.
+	_ = g.checkPacksOfGone(ctx, t, packs) // It records a fork, on which the round acts.
 	return nil
 }
 
 // watchGone is the coordinator's search for the other traces of gone nodes.
-func (s *Shipper) watchGone(view *catalog.View) {
-	markers := s.gone.marked.Load()
-	if len(view.Recovery().Gone) == 0 || markers == nil {
+func (mt *maintenance) watchGone(view *catalog.View) {
+	if len(view.Recovery().Gone) == 0 || !mt.gone.areMarked() {
 		return
 	}
 	// A gone node may have sorted its own packs before a search saw them. An audit then finds that
 	// the folder mixes two histories.
-	if mixed := s.audits.mixedKeyspaces(); len(mixed) > 0 {
-		s.noteFork(view.Backup(), "it is mixed in keyspace "+mixed[0])
-	} else if markers.isSearchDue(&s.gone.catalogsSearchedAt) {
-		s.runWork(workGoneNodes, view.Backup(), s.checkCatalogsOfGone)
+	if mixed := mt.audits.mixedKeyspaces(); len(mixed) > 0 {
+		mt.forks.noteFork(view.Backup(), "it is mixed in keyspace "+mixed[0])
+	} else if mt.gone.isCatalogSearchDue() {
+		mt.gate.runWork(workGoneNodes, view.Backup(), mt.checkCatalogsOfGone)
 	}
 }
 
@@ -201,38 +212,38 @@ func (s *Shipper) watchGone(view *catalog.View) {
 // enough that the survivors' own is the last.
 //
 // The catalogs from before a recovery are never ahead, because the folder is reconciled first.
-func (s *Shipper) checkCatalogsOfGone(ctx context.Context, t *target) error {
-	catalogs, err := t.listCatalogs(ctx)
+func (mt *maintenance) checkCatalogsOfGone(ctx context.Context, t *target) error {
+	catalogs, err := listCatalogs(ctx, t)
 	isAhead := func(e records.Extent) bool {
-		meta, _ := s.host.Replica(wire.MetadataGroup)
+		meta, _ := mt.host.Replica(wire.MetadataGroup)
 		return e.To > meta.Applied
 	}
-	if err != nil || !s.leads(wire.MetadataGroup) {
+	if err != nil || !mt.leads(wire.MetadataGroup) {
 		return err
 	}
 	if !slices.ContainsFunc(catalogs, isAhead) {
-		s.keepOwnCatalogNewest(catalogs)
+		mt.keepOwnCatalogNewest(catalogs)
 		return nil
 	}
 
 	// This node may have been deposed. Reading the settings brings its catalog up to date.
 	ctx, cancel := context.WithTimeout(ctx, shipInterval)
 	defer cancel()
-	if _, err := s.host.Admin().Settings(ctx); err == nil && slices.ContainsFunc(catalogs, isAhead) {
-		s.noteFork(t.settings, "a node that was given up has saved its catalog")
+	if _, err := mt.host.Admin().Settings(ctx); err == nil && slices.ContainsFunc(catalogs, isAhead) {
+		mt.forks.noteFork(t.settings, "a node that was given up has saved its catalog")
 	}
 	return nil
 }
 
 // listCatalogs returns the catalogs that are announced or stored, some of them twice. The intents
 // alone are not enough, because each sorting and audit deletes those whose objects are stored.
-func (t *target) listCatalogs(ctx context.Context) ([]records.Extent, error) {
+func listCatalogs(ctx context.Context, t *target) ([]records.Extent, error) {
 	folder := records.SnapshotsFolder(t.timelineID, wire.MetadataGroup)
 	catalogs, err := listIntents(ctx, t.bucket, t.timelineID, folder)
 	if err != nil {
 		return nil, err
 	}
-	err = eachHistory(ctx, t.bucket, t.timelineID, folder, func(history *keyspaceHistory) error {
+	err = eachHistory(ctx, t.bucket, t.timelineID, folder, func(history *History) error {
 		for _, p := range history.ofKind(records.KindSnapshot) {
 			catalogs = append(catalogs, p.Extent)
 		}
@@ -247,12 +258,12 @@ func (t *target) listCatalogs(ctx context.Context) ([]records.Extent, error) {
 //
 // The time identifies the survivors' catalog, because the index in its key is below the saved
 // position. If the new key still sorts too early (see catalogIndex), the next search repeats this.
-func (s *Shipper) keepOwnCatalogNewest(catalogs []records.Extent) {
+func (mt *maintenance) keepOwnCatalogNewest(catalogs []records.Extent) {
 	if len(catalogs) == 0 {
 		return
 	}
-	saved, _, _ := s.tracker.position(wire.MetadataGroup)
+	saved, _, _ := mt.positions.position(wire.MetadataGroup)
 	if slices.MaxFunc(catalogs, compareExtents).Last != saved.Shipped {
-		s.jobs.setLastCatalog(nil, 0)
+		mt.saver.setLastCatalog(nil, 0)
 	}
 }

@@ -37,7 +37,7 @@ func (c *cluster) giveUpRunning() (flotilla.GroupID, *cluster) {
 	}
 	// Only the markers are to stop the lost nodes.
 	for _, s := range lost.nodes {
-		s.ignoreHeartbeat()
+		ignoreHeartbeat(s)
 	}
 	c.wait(heartbeatLapse + shipInterval)
 
@@ -52,13 +52,13 @@ func (c *cluster) giveUpRunning() (flotilla.GroupID, *cluster) {
 // ignoreMarkers keeps the nodes from looking for markers, as if their uploads were under way.
 func (c *cluster) ignoreMarkers() {
 	for _, s := range c.nodes {
-		s.shutOut.turn <- struct{}{}
+		s.gate.turn <- struct{}{}
 		// A node that has not uploaded anything yet would list the markers once.
 		view := s.host.View()
-		s.shutOut.location = backupLocationOf(view.Backup())
-		s.shutOut.members = membersOf(view)
-		s.shutOut.checkedAt = time.Now().Add(time.Hour)
-		<-s.shutOut.turn
+		s.gate.location = backupLocationOf(view.Backup())
+		s.gate.members = membersOf(view)
+		s.gate.checkedAt = time.Now().Add(time.Hour)
+		<-s.gate.turn
 	}
 }
 
@@ -66,7 +66,7 @@ func (c *cluster) ignoreMarkers() {
 // looks for their uploads again. The sorting deletes the catalog's intent.
 func (c *cluster) sortBeforeNextSearch(save func()) {
 	c.t.Helper()
-	gone := &c.nodes[1].gone
+	gone := c.nodes[1].gone
 	markers := gone.marked.Load()
 	// Old markers make the pause between two searches as long as it gets.
 	aged := *markers
@@ -94,8 +94,8 @@ func TestGoneNodesChangeNothing(t *testing.T) {
 		lost.wait(2 * shipInterval)
 		s := lost.leader(g)
 		for _, task := range []func() error{
-			func() error { return s.runMaintenanceWork(s.host.View().Backup(), s.sortPacks) },
-			func() error { return s.runWork(workAuditing, s.host.View().Backup(), s.audit) },
+			func() error { return s.maintenance.runMaintenanceWork(s.host.View().Backup(), s.sorter.sortPacks) },
+			func() error { return s.gate.runWork(workAuditing, s.host.View().Backup(), s.auditor.audit) },
 		} {
 			if err := task(); !errors.Is(err, errShutOut) {
 				t.Errorf("a task of a lost coordinator ends with %v", err)
@@ -120,7 +120,7 @@ func TestGoneMarkerStopsOnlyItsNode(t *testing.T) {
 		to := c.openTarget()
 		check(t, to.bucket.Put(t.Context(), records.GoneMarker{Node: 12}.Key(to.timelineID), strings.NewReader("")))
 		for node, want := range map[flotilla.NodeID]error{1: nil, 12: errShutOut} {
-			if err := to.checkNotShutOut(t.Context(), c.nodes[1].host.View(), node); !errors.Is(err, want) {
+			if err := checkNotShutOut(t.Context(), to, c.nodes[1].host.View(), node); !errors.Is(err, want) {
 				t.Errorf("node %d gets %v", node, err)
 			}
 		}
@@ -194,7 +194,7 @@ func TestCatalogOfGoneNodesDoesNotStayTheNewest(t *testing.T) {
 				defer lost.killAll()
 				lost.ignoreMarkers()
 				s, ctx := c.nodes[1], t.Context()
-				saved, _, _ := s.tracker.position(wire.MetadataGroup)
+				saved, _, _ := s.positions.position(wire.MetadataGroup)
 				for i := range at.commands {
 					check(t, inside.Admin(s.host).SetKeyspaceOpen(ctx, "a", i%2 == 0))
 				}
@@ -245,7 +245,7 @@ func TestCloneThatRunsBesideItsOriginalIsNotTheLatest(t *testing.T) {
 		c.startAll()
 		c.writeAndExpect(g, "before the clone starts")
 		// An original of version 0.9 has no heartbeat.
-		c.nodes[1].ignoreHeartbeat()
+		ignoreHeartbeat(c.nodes[1])
 		check(t, os.RemoveAll(filepath.Join(c.source.URL, "heartbeats")))
 		clone.startAll()
 		// The original is to write within handOverTime, which is no excuse after a revert.

@@ -26,10 +26,8 @@ var codec = record.Codec{Limits: records.Limits}
 var gossipService = peerrpc.NewService("backup.gossip", peerrpc.Record[gossip](&codec), peerrpc.Record[gossip](&codec))
 
 const (
-	// gossipTimeout is how long a node waits for the replies of the other nodes. perGossip is the
-	// greatest number of groups in one call.
-	gossipTimeout = time.Second
-	perGossip     = 4096
+	// perGossip is the greatest number of groups in one call.
+	perGossip = 4096
 	// positionsFile is the name of the file in which a node stores the positions. Without it, no
 	// node would know where to continue after a restart of all nodes, and every keyspace would need
 	// a new base (a full copy in the bucket).
@@ -62,42 +60,42 @@ type gossip struct {
 // announce records the positions that this node has reached by shipping to the destination t, and
 // sends them to the other nodes. s.shipments counts the uploads that this node knows of, whichever
 // node made them.
-func (s *Shipper) announce(ctx context.Context, t *target, positions []position) {
-	s.tracker.merge(t.settings.Series, positions)
-	s.shipments.Add(1)
+func (ps *Positions) announce(ctx context.Context, t *target, positions []position) {
+	ps.merge(t.settings.Series, positions)
+	ps.shipments.Add(1)
 	for some := range slices.Chunk(positions, perGossip) {
-		s.gossip(ctx, gossip{Series: t.settings.Series, Positions: some})
+		ps.gossip(ctx, gossip{Series: t.settings.Series, Positions: some})
 	}
 }
 
 // fetchPositions asks the other nodes for the positions of groups. This node may be new, or may
 // have been down when they were announced.
-func (s *Shipper) fetchPositions(ctx context.Context, t *target, groups []flotilla.GroupID) {
+func (ps *Positions) fetchPositions(ctx context.Context, t *target, groups []flotilla.GroupID) {
 	for some := range slices.Chunk(groups, perGossip) {
-		s.gossip(ctx, gossip{Series: t.settings.Series, Wanted: some})
+		ps.gossip(ctx, gossip{Series: t.settings.Series, Wanted: some})
 	}
 }
 
 // fetchAllPositions asks the other nodes for the positions of all groups.
-func (s *Shipper) fetchAllPositions(ctx context.Context, t *target) {
+func (ps *Positions) fetchAllPositions(ctx context.Context, t *target) {
 	var all []flotilla.GroupID
-	for g := range s.host.View().Live() {
+	for g := range ps.host.View().Live() {
 		all = append(all, g.ID)
 	}
-	s.fetchPositions(ctx, t, all)
+	ps.fetchPositions(ctx, t, all)
 }
 
 // gossip sends g to all other nodes that can be reached, and records the positions in their
 // replies.
-func (s *Shipper) gossip(ctx context.Context, g gossip) {
+func (ps *Positions) gossip(ctx context.Context, g gossip) {
 	ctx, cancel := context.WithTimeout(ctx, gossipTimeout)
 	defer cancel()
-	others := slices.DeleteFunc(s.host.Reached(), func(node flotilla.NodeID) bool {
-		return node == s.host.NodeID()
+	others := slices.DeleteFunc(ps.host.Reached(), func(node flotilla.NodeID) bool {
+		return node == ps.host.NodeID()
 	})
-	for a := range gossipService.Each(ctx, s.host, others, g) {
+	for a := range gossipService.Each(ctx, ps.host, others, g) {
 		if a.Err == nil {
-			s.tracker.merge(a.Reply.Series, a.Reply.Positions)
+			ps.merge(a.Reply.Series, a.Reply.Positions)
 		}
 	}
 }
@@ -105,25 +103,25 @@ func (s *Shipper) gossip(ctx context.Context, g gossip) {
 // serveGossip answers gossipService. It records the positions in g, and replies with those of the
 // groups in g.Wanted. It calls syncSeries first, so that the tracker has the series of the present
 // settings.
-func (s *Shipper) serveGossip(_ context.Context, _ flotilla.NodeID, g gossip) (gossip, error) {
-	reply := gossip{Series: s.syncSeries()}
-	s.tracker.merge(g.Series, g.Positions)
+func (ps *Positions) serveGossip(_ context.Context, _ flotilla.NodeID, g gossip) (gossip, error) {
+	reply := gossip{Series: ps.syncSeries()}
+	ps.merge(g.Series, g.Positions)
 	if len(g.Positions) > 0 {
-		s.shipments.Add(1)
+		ps.shipments.Add(1)
 	}
 
 	for _, id := range g.Wanted {
-		p, known, _ := s.tracker.position(id)
+		p, known, _ := ps.position(id)
 		if known {
 			reply.Positions = append(reply.Positions, p)
 		}
-		if m := s.node.Store().Lookup(id); m != nil && known {
+		if m := ps.keyspaces.Store().Lookup(id); m != nil && known {
 			// m is the local replica of the keyspace. The tracker normally hears of each command as
 			// m applies it, and so knows when the group has something to ship. It does not hear of
 			// commands that arrived in a Raft snapshot. So if m is ahead of the position, call
 			// markPending, which makes the next round of shipping check the group.
 			if index, _ := m.Latest(); index > p.Index {
-				s.tracker.markPending(id, time.Now().UnixMilli())
+				ps.markPending(id, time.Now().UnixMilli())
 			}
 		}
 	}
@@ -142,17 +140,17 @@ type storedPositions struct {
 
 // loadPositions reads positionsFile. A failure is only logged: the node then gets the positions
 // from its peers, and if they lack them too, it ships new bases.
-func (s *Shipper) loadPositions() {
-	cluster, g, err := readPositions(filepath.Join(s.dir, positionsFile))
+func (ps *Positions) loadPositions() {
+	cluster, g, err := readPositions(filepath.Join(ps.dir, positionsFile))
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 	// The node has never stored positions.
 	case err != nil:
-		s.log.Warn("the file with the backup's positions is not used", "file", positionsFile, "error", err)
-	case cluster == s.cluster():
+		ps.log.Warn("the file with the backup's positions is not used", "file", positionsFile, "error", err)
+	case cluster == ps.cluster():
 		// The file proves that this node has taken part in that series before its restart.
-		s.joinedSeries.Store(g.Series, nil)
-		s.tracker.merge(g.Series, g.Positions)
+		ps.joinedSeries.Store(g.Series, nil)
+		ps.merge(g.Series, g.Positions)
 	}
 }
 
@@ -186,26 +184,26 @@ type positionsFileState struct {
 // A position that has only advanced waits for storeInterval, since an outdated one merely causes
 // commands to be shipped twice. A new one does not wait. If all nodes crashed without it, the
 // keyspace would begin again with a base, and its last writes before the crash would lie in a gap.
-func (s *Shipper) storePositions(was positionsFileState, last bool) positionsFileState {
-	now := positionsFileState{series: s.series.Load(), version: s.tracker.version(), at: time.Now()}
+func (ps *Positions) storePositions(was positionsFileState, last bool) positionsFileState {
+	now := positionsFileState{series: ps.series.Load(), version: ps.version(), at: time.Now()}
 	onlyAdvanced := now.series == was.series && now.version.beginnings == was.version.beginnings
 	mayWait := !last && onlyAdvanced && time.Since(was.at) < storeInterval
 	if now.version == was.version || mayWait {
 		return was
 	}
-	series, positions := s.tracker.all()
+	series, positions := ps.all()
 	if len(positions) == 0 {
 		return was
 	}
 	body := codec.Marshal(&gossip{Series: series, Positions: positions})
 	b := codec.Marshal(&storedPositions{
 		Format:  1,
-		Cluster: s.cluster(),
+		Cluster: ps.cluster(),
 		Gossip:  body,
 		CRC:     crc32.ChecksumIEEE(body),
 	})
 	// The host reports a failing disk, so the error can be dropped here.
-	if fileutil.WriteAtomic(filepath.Join(s.dir, positionsFile), b) != nil {
+	if fileutil.WriteAtomic(filepath.Join(ps.dir, positionsFile), b) != nil {
 		return was
 	}
 	return now

@@ -7,33 +7,19 @@ import (
 	"flotilla/internal/admin/part"
 )
 
-// Part returns the backup's commands, findings and metrics, for Server.Add of package server.
-func (s *Shipper) Part() part.Part {
-	return part.Part{
-		Handlers: []part.Handler{
-			part.Handle(ops.ReviewBackup, part.Plain(s.handleReview)),
-			part.Handle(ops.ReviewBackupAt, part.Plain(s.handleReviewAt)),
-			part.Handle(ops.SettleBackup, part.Plain(s.handleSettle)),
-			part.Handle(ops.RestoreGroup, s.handleRestoreGroup),
-			part.Handle(ops.ShowMissingWrites, part.Plain(s.handleShowMissingWrites)),
-			part.Handle(ops.SettleMissingWrites, part.Plain(s.handleSettleMissingWrites)),
-			part.Handle(ops.ShowLeftTimelines, part.Plain(s.handleShowLeftTimelines)),
-			part.Handle(ops.ShowLastSettings, part.Plain(s.handleShowLastSettings)),
-			part.Handle(ops.ShowHeartbeat, part.Plain(s.handleShowHeartbeat)),
-		},
-		Findings:   s.Findings,
-		Collectors: s.Collectors(),
-		Backup:     s,
-	}
+// allHandlers returns the administrative commands that the jobs carry out.
+func (s *Shipper) allHandlers() []part.Handler {
+	showLastSettings := part.Handle(ops.ShowLastSettings, part.Plain(s.configurer.handleShowLastSettings))
+	return append(s.Jobs.handlers(), showLastSettings)
 }
 
 // handleReview reports what the backup has that the cluster lacks.
-func (s *Shipper) handleReview(ctx context.Context, q ops.KeyspaceRequest) (ops.BackupReview, error) {
-	return reviewReply(s.Review(ctx, ops.BackupLocation{}, q.Keyspace)), nil
+func (h *RecoveryHandler) handleReview(ctx context.Context, q ops.KeyspaceRequest) (ops.BackupReview, error) {
+	return reviewReply(h.Review(ctx, ops.BackupLocation{}, q.Keyspace)), nil
 }
 
-func (s *Shipper) handleReviewAt(ctx context.Context, location ops.BackupLocation) (ops.BackupReview, error) {
-	return reviewReply(s.Review(ctx, location, "")), nil
+func (h *RecoveryHandler) handleReviewAt(ctx context.Context, location ops.BackupLocation) (ops.BackupReview, error) {
+	return reviewReply(h.Review(ctx, location, "")), nil
 }
 
 // reviewReply returns the reply for the results of a review. If the backup cannot be read, it says
@@ -50,18 +36,18 @@ func reviewReply(review ops.BackupReview, err error) ops.BackupReview {
 
 // handleSettle records that the operator has dealt with the data that recoveries have lost from the
 // given lives. A timeline is one history of the cluster in the bucket.
-func (s *Shipper) handleSettle(ctx context.Context, q ops.Timelines) (ops.None, error) {
-	return ops.None{}, s.Settle(ctx, q.From, q.IDs)
+func (h *RecoveryHandler) handleSettle(ctx context.Context, q ops.Timelines) (ops.None, error) {
+	return ops.None{}, h.Settle(ctx, q.From, q.IDs)
 }
 
 // handleRestoreGroup replaces a group of package kv that has lost its quorum. The new group, the
 // successor, starts from the last snapshot in the backup.
-func (s *Shipper) handleRestoreGroup(ctx context.Context, call part.Call, q ops.SavedGroup) (ops.GroupRecovery, error) {
+func (h *RecoveryHandler) handleRestoreGroup(ctx context.Context, call part.Call, q ops.SavedGroup) (ops.GroupRecovery, error) {
 	// The group's first replica is made at the node that gets the request.
 	if err := call.CheckTakesReplicas(); err != nil {
 		return ops.GroupRecovery{}, err
 	}
-	successor, err := s.RestoreGroup(ctx, q)
+	successor, err := h.RestoreGroup(ctx, q)
 	return ops.GroupRecovery{
 		Group:     q.Group,
 		Done:      err == nil,

@@ -196,11 +196,11 @@ func (c *cluster) killAll() {
 }
 
 // ignoreHeartbeat makes the node behave as one of version 0.9, which neither sends nor reads it.
-func (s *Shipper) ignoreHeartbeat() {
+func ignoreHeartbeat(s *Shipper) {
 	t, _ := s.open(s.host.View().Backup())
 	defer t.close()
-	s.heartbeats.watch(t.heartbeatName()).turn <- struct{}{}
-	s.heartbeats.update(t.heartbeatName(), func(seen *sighting) {
+	s.heartbeats.watch(heartbeatNameOf(t)).turn <- struct{}{}
+	s.heartbeats.update(heartbeatNameOf(t), func(seen *sighting) {
 		*seen = sighting{wasRead: true, lookedAt: time.Now().Add(24 * time.Hour)}
 	})
 }
@@ -239,7 +239,7 @@ func (c *cluster) create(name string) (id flotilla.GroupID) {
 func (c *cluster) configure(b catalog.Backup) {
 	c.t.Helper()
 	b.To = c.source.URL
-	c.retry(func(ctx context.Context, s *Shipper) error { return s.Configure(ctx, b) })
+	c.retry(func(ctx context.Context, s *Shipper) error { return s.configurer.Configure(ctx, b) })
 	c.wait(2*shipInterval + time.Second)
 }
 
@@ -278,17 +278,17 @@ func (c *cluster) apply(g flotilla.GroupID, command []byte) (m recordedState) {
 	c.t.Helper()
 	c.retry(func(ctx context.Context, _ *Shipper) error {
 		s := c.leader(g)
-		_, err := s.node.Propose(ctx, s.host.Group(g), command)
+		_, err := s.keyspaces.Propose(ctx, s.host.Group(g), command)
 		return err
 	})
 	c.retry(func(ctx context.Context, _ *Shipper) error {
 		// asked again: if the leader has changed, the first node has forwarded the command, and may
 		// not have applied it yet
 		s := c.leader(g)
-		h, err := s.node.Lifecycle().HashGroup(ctx, g)
+		h, err := s.keyspaces.Lifecycle().HashGroup(ctx, g)
 		m.sum = h.Sum
 		if err == nil {
-			_, m.revision = s.node.Store().Lookup(g).Latest()
+			_, m.revision = s.keyspaces.Store().Lookup(g).Latest()
 		}
 		return err
 	})
@@ -374,7 +374,7 @@ func (c *cluster) sort() {
 		if err != nil {
 			return err
 		}
-		return s.sortPacks(ctx, t)
+		return s.sorter.sortPacks(ctx, t)
 	})
 }
 
@@ -395,15 +395,15 @@ func (c *cluster) requests() (n int64) {
 
 func (c *cluster) findings() (codes []string) {
 	for _, s := range c.nodes {
-		for _, f := range s.Findings() {
+		for _, f := range s.reporter.Findings() {
 			codes = append(codes, f.Code)
 		}
 	}
 	return codes
 }
 
-// histories returns the whole history of each group that has had a name, oldest first.
-func (r *Reader) histories(ctx context.Context, name string) ([]*keyspaceHistory, error) {
+// historiesNamed returns the whole history of each group that has had a name, oldest first.
+func historiesNamed(ctx context.Context, r *Reader, name string) ([]*History, error) {
 	a, err := r.readAccount(ctx, question{names: []string{name}, need: wholeHistory})
 	if err != nil {
 		return nil, err
@@ -412,10 +412,10 @@ func (r *Reader) histories(ctx context.Context, name string) ([]*keyspaceHistory
 }
 
 // newestSnapshots returns the newest snapshot of each group, from a listing.
-func (r *Reader) newestSnapshots(ctx context.Context) (map[flotilla.GroupID]piece, error) {
+func newestSnapshots(ctx context.Context, r *Reader) (map[flotilla.GroupID]piece, error) {
 	newest := map[flotilla.GroupID]piece{}
 	folder := records.GroupsFolder(r.timelineID)
-	return newest, eachHistory(ctx, r.bucket, r.timelineID, folder, func(history *keyspaceHistory) error {
+	return newest, eachHistory(ctx, r.bucket, r.timelineID, folder, func(history *History) error {
 		newest[history.id().Group] = lastPiece(history.ofKind(records.KindSnapshot))
 		return nil
 	})

@@ -41,19 +41,19 @@ func TestStoredBaseDoesNotMarkItsPackAsShipped(t *testing.T) {
 		c.configure(catalog.Backup{KeepSeconds: 400})
 		c.wait(101 * time.Second)
 		c.setBucketUp(false)
-		s.jobs.mu.Lock()
-		s.jobs.running[g] = true // no round of the node begins the base
-		s.jobs.mu.Unlock()
+		s.uploadJobs.mu.Lock()
+		s.uploadJobs.running[g] = true // no round of the node begins the base
+		s.uploadJobs.mu.Unlock()
 		first := c.apply(g, put("k", "1", 0))
 		last := c.apply(g, put("k", "2", 0))
-		s.jobs.mu.Lock()
-		delete(s.jobs.running, g)
-		s.jobs.mu.Unlock()
+		s.uploadJobs.mu.Lock()
+		delete(s.uploadJobs.running, g)
+		s.uploadJobs.mu.Unlock()
 		c.setBucketUp(true)
 		to, err := s.open(s.host.View().Backup())
 		check(t, err)
 		to.bucket = refusingPacks{to.bucket}
-		s.shipPack(t.Context(), to, s.host.View())
+		s.packer.shipPack(t.Context(), to, s.host.View())
 		c.wait(3 * shipInterval)
 		c.expect("a", Moment{Revision: first.revision}, first)
 		c.expect("a", Moment{}, last)
@@ -177,7 +177,7 @@ func TestSortingKeepsAPackWithADamagedSection(t *testing.T) {
 		to, err := c.nodes[1].open(c.nodes[1].host.View().Backup())
 		check(t, err)
 		to.bucket = flipping{to.bucket}
-		_ = c.nodes[1].sortPacks(t.Context(), to)
+		_ = c.nodes[1].sorter.sortPacks(t.Context(), to)
 		c.sort()
 		c.expect("a", Moment{}, m)
 	})
@@ -187,7 +187,7 @@ func TestSortingKeepsAPackWithADamagedSection(t *testing.T) {
 type flipping struct{ bucket.Bucket }
 
 func (b flipping) Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, error) {
-	content, err := fetch(ctx, b.Bucket, key, offset, length)
+	content, err := Fetch(ctx, b.Bucket, key, offset, length)
 	if err != nil {
 		return nil, err
 	}
@@ -203,7 +203,7 @@ func TestLeaderWithoutABacklogShips(t *testing.T) {
 		c.wait(time.Minute) // the catalog stops changing
 		c.setBucketUp(false)
 		m := c.apply(g, put("k", "1", 0))
-		c.leader(g).tracker.markIdle(g, wire.MaxNumber)
+		c.leader(g).positions.markIdle(g, wire.MaxNumber)
 		c.setBucketUp(true)
 		c.wait(followerCheckAfter + 3*shipInterval)
 		c.expect("a", Moment{}, m)

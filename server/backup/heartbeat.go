@@ -30,13 +30,8 @@ import (
 // no peer may be left to remember it.
 
 const (
-	heartbeatInterval = time.Duration(heartbeat.Interval) * time.Millisecond
-	heartbeatLapse    = time.Duration(heartbeat.Lapse) * time.Millisecond
 	// heartbeatRetry is the time after which a beat that has failed is followed by the next.
 	heartbeatRetry = heartbeatInterval / 2
-	// heartbeatPoll is how often a node checks whether a beat is due, and how often it reads a
-	// heartbeat for which it waits.
-	heartbeatPoll = time.Second
 	// maxBeatsUnderWay is more than the beats that are sent during one putTimeout. It bounds those
 	// that hang on a directory for good.
 	maxBeatsUnderWay = 8
@@ -47,7 +42,10 @@ const (
 
 // heartbeatSender is the state of runHeartbeat.
 type heartbeatSender struct {
-	*Shipper
+	*Node
+	gate       *Gate
+	heartbeats *heartbeats
+
 	// target has the present settings, and its bucket checks nothing. It is nil without a backup.
 	target *target
 	// triedAt is when this node last tried to send a beat.
@@ -66,8 +64,8 @@ type heartbeatSender struct {
 
 // runHeartbeat watches the heartbeat of the backup's folder, and sends it while this node leads
 // group 0. It is no part of the rounds, where a slow upload would hold it up.
-func (s *Shipper) runHeartbeat() {
-	h := &heartbeatSender{Shipper: s, endUploads: func() {}}
+func runHeartbeat(gate *Gate) {
+	h := &heartbeatSender{Node: gate.Node, gate: gate, heartbeats: gate.heartbeats, endUploads: func() {}}
 	h.uploads.SetLimit(maxBeatsUnderWay)
 	h.mirrors.SetLimit(maxBeatsUnderWay)
 	defer func() {
@@ -76,18 +74,18 @@ func (s *Shipper) runHeartbeat() {
 		h.target.close()
 	}()
 	for {
-		if h.follow(s.host.View().Backup()) {
+		if h.follow(h.host.View().Backup()) {
 			h.lookAndBeat()
 		}
 		h.recordExclusions()
 		h.logFailure()
-		if ticks.Sleep(s.ctx, heartbeatPoll) != nil {
+		if ticks.Sleep(h.ctx, heartbeatPoll) != nil {
 			break
 		}
 	}
 
 	select {
-	case <-s.stop:
+	case <-h.stop:
 		h.markStopped()
 	default: // Abandon stops as a crash would.
 	}
@@ -119,7 +117,7 @@ func (h *heartbeatSender) lookAndBeat() {
 	wasTold := h.heartbeats.wasTold.Swap(false)
 	last := h.heartbeats.lastSighting(h.target)
 	leads := h.leads(wire.MetadataGroup)
-	if leads && last.refusal() == nil {
+	if leads && refusalOf(last.Watch) == nil {
 		h.heartbeats.silence.begin()
 	} else {
 		h.heartbeats.silence.end()
@@ -130,7 +128,7 @@ func (h *heartbeatSender) lookAndBeat() {
 		interval = heartbeatRetry
 	}
 	isBeatDue := leads && time.Since(h.triedAt) >= interval
-	isLookDue := wasTold || h.isLookDue(last, heartbeatInterval) || (isBeatDue && last.refusal() == nil)
+	isLookDue := wasTold || h.heartbeats.isLookDue(last, heartbeatInterval) || (isBeatDue && refusalOf(last.Watch) == nil)
 	if !isLookDue {
 		return
 	}
@@ -141,17 +139,17 @@ func (h *heartbeatSender) lookAndBeat() {
 	defer cancel()
 	// A leader that is cut off takes a while to notice. It must not beat beside its successor.
 	mayBeat := isBeatDue && h.confirmCatalog(ctx)
-	seen, err := h.lookAtHeartbeat(ctx, h.target)
+	seen, err := h.heartbeats.lookAtHeartbeat(ctx, h.target)
 	if seen.Exclusion() != heartbeat.NotExcluded {
 		h.reportExclusion(ctx, seen)
 	}
-	if !mayBeat || (err == nil && seen.refusal() != nil) {
+	if !mayBeat || (err == nil && refusalOf(seen.Watch) != nil) {
 		return
 	}
 
 	h.triedAt = time.Now()
 	if err == nil {
-		err = h.checkMayWrite(ctx, h.target)
+		err = h.gate.checkMayWrite(ctx, h.target)
 	}
 	switch {
 	case errors.Is(err, errShutOut):
@@ -165,9 +163,9 @@ func (h *heartbeatSender) lookAndBeat() {
 
 // beat starts to upload the beat that follows read.
 func (h *heartbeatSender) beat(ctx context.Context, read storedBeat) {
-	t, beat := h.target, h.announceBeat(ctx, h.target, read)
+	t, beat := h.target, h.heartbeats.announceBeat(ctx, h.target, read)
 	h.upload(&h.uploads, func(ctx context.Context) {
-		err := h.storeBeat(ctx, t, beat)
+		err := h.heartbeats.storeBeat(ctx, t, beat)
 		if err == nil && beat.generation != read.generation {
 			err = h.sweep(ctx, t, read, beat)
 		}
@@ -192,18 +190,18 @@ func (h *heartbeatSender) upload(group *errgroup.Group, put func(context.Context
 }
 
 // announceBeat makes the beat that follows read, and tells the nodes of it.
-func (s *Shipper) announceBeat(ctx context.Context, t *target, read storedBeat) storedBeat {
-	beat := s.heartbeats.lastSighting(t).sent.nextAfter(read, s.host.View().Level())
-	beat.Token, beat.Node, beat.Timeline = rand.Text(), s.host.NodeID(), t.timelineID.String()
-	s.heartbeats.update(t.heartbeatName(), func(seen *sighting) { seen.sent = sentBeat{storedBeat: beat} })
-	s.tellBeat(ctx, ownBeat{Token: beat.Token})
+func (h *heartbeats) announceBeat(ctx context.Context, t *target, read storedBeat) storedBeat {
+	beat := h.lastSighting(t).sent.nextAfter(read, h.host.View().Level())
+	beat.Token, beat.Node, beat.Timeline = rand.Text(), h.host.NodeID(), t.timelineID.String()
+	h.update(heartbeatNameOf(t), func(seen *sighting) { seen.sent = sentBeat{storedBeat: beat} })
+	h.tellBeat(ctx, ownBeat{Token: beat.Token})
 	return beat
 }
 
 // storeBeat uploads a beat of announceBeat.
-func (s *Shipper) storeBeat(ctx context.Context, t *target, beat storedBeat) error {
-	err := t.heartbeatKeys().put(ctx, beat)
-	s.heartbeats.update(t.heartbeatName(), func(seen *sighting) {
+func (h *heartbeats) storeBeat(ctx context.Context, t *target, beat storedBeat) error {
+	err := heartbeatKeysOf(t).put(ctx, beat)
+	h.update(heartbeatNameOf(t), func(seen *sighting) {
 		if seen.sent.Token == beat.Token {
 			seen.sent.hasFailed = err != nil
 		}
@@ -214,7 +212,7 @@ func (s *Shipper) storeBeat(ctx context.Context, t *target, beat storedBeat) err
 // storeMirror stores beat under generation 0 too. A failure is no finding, because that key may be
 // full for good, and only older programs depend on it.
 func (h *heartbeatSender) storeMirror(ctx context.Context, t *target, beat storedBeat) {
-	err := t.heartbeatKeys().put(ctx, beat.mirror())
+	err := heartbeatKeysOf(t).put(ctx, beat.mirror())
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return
 	}
@@ -231,7 +229,7 @@ func (h *heartbeatSender) sweep(ctx context.Context, t *target, read, stored sto
 	if h.hasSwept.Load() && stored.generation > sweptGenerations {
 		after = stored.generation - sweptGenerations
 	}
-	err := t.heartbeatKeys().sweep(ctx, read, stored, after)
+	err := heartbeatKeysOf(t).sweep(ctx, read, stored, after)
 	h.hasSwept.Store(err == nil)
 	if stored.generation < read.generation {
 		return err
@@ -247,7 +245,7 @@ func (h *heartbeatSender) markStopped() {
 	if h.target == nil {
 		return
 	}
-	last, keys := h.heartbeats.lastSighting(h.target), h.target.heartbeatKeys()
+	last, keys := h.heartbeats.lastSighting(h.target), heartbeatKeysOf(h.target)
 	if last.sent.Token == "" {
 		return
 	}
@@ -265,9 +263,9 @@ func (h *heartbeatSender) markStopped() {
 // reportExclusion makes the status say why the node stays out, until its next upload. If the other
 // cluster was recovered without this node, that is the more useful reason.
 func (h *heartbeatSender) reportExclusion(ctx context.Context, seen sighting) {
-	why := h.checkStillMember(ctx, h.target)
+	why := h.gate.checkStillMember(ctx, h.target)
 	if !errors.Is(why, errShutOut) {
-		why = seen.refusal()
+		why = refusalOf(seen.Watch)
 	}
 	h.workErrors.record(workShipping, why)
 }

@@ -84,7 +84,7 @@ func TestCloneStaysOutOfTheBackup(t *testing.T) {
 			clone.expectFailing()
 			c.expectFindings("at the original")
 			anew := catalog.Backup{To: c.source.URL, Series: 1}
-			if err := clone.nodes[1].Configure(t.Context(), anew); wire.CodeOf(err) != wire.CodeConflict {
+			if err := clone.nodes[1].configurer.Configure(t.Context(), anew); wire.CodeOf(err) != wire.CodeConflict {
 				t.Errorf("beside its original, configuring the clone ends with %v", err)
 			}
 		})
@@ -98,7 +98,7 @@ func TestCloneStaysOutOfTheBackup(t *testing.T) {
 		})
 		c.expect("a", Moment{}, original)
 
-		check(t, clone.nodes[1].Configure(t.Context(), settings))
+		check(t, clone.nodes[1].configurer.Configure(t.Context(), settings))
 		c.wait(2 * shipInterval)
 		c.expect("a", Moment{}, lab)
 		clone.expectFindings("after the configuration")
@@ -127,7 +127,7 @@ func TestHeartbeatThatCannotBeStoredIsAFinding(t *testing.T) {
 		c.expectFindings("after the lapse", "backup_unguarded")
 		c.writeAndExpect(g, "without a heartbeat")
 
-		err := c.nodes[1].Configure(t.Context(), catalog.Backup{To: c.source.URL})
+		err := c.nodes[1].configurer.Configure(t.Context(), catalog.Backup{To: c.source.URL})
 		if wire.CodeOf(err) != wire.CodeConflict || !strings.Contains(err.Error(), "cannot store the heartbeat") {
 			t.Errorf("the configuration ends with %v", err)
 		}
@@ -140,7 +140,7 @@ func TestHeartbeatThatCannotBeStoredIsAFinding(t *testing.T) {
 // presentBeat returns the heartbeat, and its file.
 func (c *cluster) presentBeat() (storedBeat, string) {
 	synctest.Wait()
-	keys := c.openTarget().heartbeatKeys()
+	keys := heartbeatKeysOf(c.openTarget())
 	beat, err := keys.find(c.t.Context())
 	check(c.t, err)
 	return beat, keys.name(beat.generation)
@@ -159,7 +159,7 @@ func TestStalledBeatsDoNotStopTheBackup(t *testing.T) {
 		c.startAll()
 		for _, beat := range stalled {
 			c.wait(3 * heartbeatPoll)
-			check(t, c.openTarget().heartbeatKeys().put(t.Context(), beat))
+			check(t, heartbeatKeysOf(c.openTarget()).put(t.Context(), beat))
 		}
 		c.wait(heartbeatLapse + 2*heartbeatPoll)
 		c.writeAndExpect(g, "after the stall")
@@ -177,12 +177,12 @@ func TestDamagedHeartbeatIsNamedAndKept(t *testing.T) {
 		c.wait(shipInterval)
 
 		s := c.nodes[1]
-		shown, _ := s.handleShowHeartbeat(t.Context(), ops.BackupLocation{})
+		shown, _ := s.comparer.handleShowHeartbeat(t.Context(), ops.BackupLocation{})
 		_, ofPurge := c.reader().HasWriter(t.Context(), func() (bool, error) { return false, nil })
 		for guard, says := range map[string]any{
 			"the uploads":       s.workErrors.first(workShipping),
-			"the finding":       s.heartbeatFindings(),
-			"the configuration": s.Configure(t.Context(), catalog.Backup{To: c.source.URL}),
+			"the finding":       s.heartbeats.heartbeatFindings(),
+			"the configuration": s.configurer.Configure(t.Context(), catalog.Backup{To: c.source.URL}),
 			"a recovery":        shown.Error,
 			"a purge":           ofPurge,
 		} {

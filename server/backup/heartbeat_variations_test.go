@@ -29,7 +29,7 @@ func TestCloneFromBeforeTheBackupBeginsNoTimeline(t *testing.T) {
 		c.configure(catalog.Backup{})
 		clone.startAll()
 		c.wait(2 * shipInterval)
-		err := clone.nodes[1].Configure(t.Context(), catalog.Backup{To: c.source.URL})
+		err := clone.nodes[1].configurer.Configure(t.Context(), catalog.Backup{To: c.source.URL})
 		if wire.CodeOf(err) != wire.CodeConflict {
 			t.Errorf("configuring the clone ends with %v", err)
 		}
@@ -66,7 +66,7 @@ func TestCloneThatHasMovedAwayLeavesNoNoteLater(t *testing.T) {
 		defer clone.killAll()
 		clone.startAll()
 		c.wait(2 * heartbeatLapse)
-		check(t, clone.nodes[1].Configure(t.Context(), catalog.Backup{To: t.TempDir()}))
+		check(t, clone.nodes[1].configurer.Configure(t.Context(), catalog.Backup{To: t.TempDir()}))
 		c.wait(2 * heartbeatLapse)
 
 		c.crash(1)
@@ -89,15 +89,15 @@ func TestExcludedCloneLeadsToNoPurge(t *testing.T) {
 		c.wait(2 * heartbeatLapse)
 		c.crash(1)
 		c.wait(2 * heartbeatLapse)
-		if beat, err := clone.nodes[1].handleShowHeartbeat(t.Context(), ops.BackupLocation{}); !beat.IsExcluded {
+		if beat, err := clone.nodes[1].comparer.handleShowHeartbeat(t.Context(), ops.BackupLocation{}); !beat.IsExcluded {
 			t.Errorf("the clone says %+v of the heartbeat: %v", beat, err)
 		}
 
-		check(t, clone.nodes[1].Configure(t.Context(), catalog.Backup{To: t.TempDir()}))
+		check(t, clone.nodes[1].configurer.Configure(t.Context(), catalog.Backup{To: t.TempDir()}))
 		c.wait(2 * heartbeatLapse)
 		clone.crash(1)
 		clone.startAll()
-		left, err := clone.nodes[1].handleShowLeftTimelines(t.Context(), ops.None{})
+		left, err := clone.nodes[1].former.handleShowLeftTimelines(t.Context(), ops.None{})
 		if len(left.Timelines) > 0 || left.KnowsAllLocations || err != nil {
 			t.Errorf("the clone has left %+v: %v", left, err)
 		}
@@ -111,8 +111,8 @@ func TestCloneThatLeavesAtOnceLeadsToNoPurge(t *testing.T) {
 		defer clone.killAll()
 		clone.startAll()
 		c.wait(heartbeatPoll)
-		check(t, clone.nodes[1].ForceStop(t.Context()))
-		left, err := clone.nodes[1].handleShowLeftTimelines(t.Context(), ops.None{})
+		check(t, clone.nodes[1].stopper.ForceStop(t.Context()))
+		left, err := clone.nodes[1].former.handleShowLeftTimelines(t.Context(), ops.None{})
 		if len(left.Timelines) > 0 || err != nil {
 			t.Errorf("the clone has left %+v: %v", left, err)
 		}
@@ -130,7 +130,7 @@ func TestAdmittedCloneComparesTheFolder(t *testing.T) {
 		clone.startAll()
 		c.wait(2 * shipInterval)
 		s := clone.nodes[1]
-		turn := s.heartbeats.watch(clone.openTarget().heartbeatName()).turn
+		turn := s.heartbeats.watch(heartbeatNameOf(clone.openTarget())).turn
 		turn <- struct{}{}
 		c.startAll()
 		c.wait(heartbeatLapse + shipInterval)
@@ -140,7 +140,7 @@ func TestAdmittedCloneComparesTheFolder(t *testing.T) {
 		lab := clone.apply(g, put("k", "lab", 0))
 
 		c.crash(1)
-		check(t, s.Configure(t.Context(), catalog.Backup{To: c.source.URL}))
+		check(t, s.configurer.Configure(t.Context(), catalog.Backup{To: c.source.URL}))
 		c.wait(4 * shipInterval)
 		timelines := c.timelines(2)
 		c.source.Timeline = timelines[0].ID
@@ -174,7 +174,7 @@ func TestRecoveredCloneStaysOutOfTheBackup(t *testing.T) {
 			clone.start(1)
 			clone.recoverWithout([]flotilla.NodeID{2, 3})
 			// The backup is ahead of the clone, which therefore begins a timeline.
-			if newTimeline, err := clone.nodes[1].PrepareRecovery(t.Context(), ops.BackupLocation{}, g, 1); !newTimeline || err != nil {
+			if newTimeline, err := clone.nodes[1].recovery.PrepareRecovery(t.Context(), ops.BackupLocation{}, g, 1); !newTimeline || err != nil {
 				t.Errorf("the preparation gives %v, %v", newTimeline, err)
 			}
 			err := recoverInPlace(t.Context(), groupsAt(clone.nodes[1].host), g)
@@ -240,7 +240,7 @@ func TestRestartsDoNotDelayTheBackup(t *testing.T) {
 					c.start(id)
 					c.writeAndExpect(g, id.String())
 					for _, s := range c.nodes {
-						check(t, s.checkHeartbeat(t.Context(), c.openTarget()))
+						check(t, s.heartbeats.checkHeartbeat(t.Context(), c.openTarget()))
 					}
 				}
 			})
@@ -293,7 +293,7 @@ func TestCloneFromBeforeLevel11StaysOut(t *testing.T) {
 		c.wait(2 * heartbeatInterval)
 
 		beat, _ := c.presentBeat()
-		mirror, _, err := c.openTarget().heartbeatKeys().get(t.Context(), 0)
+		mirror, _, err := heartbeatKeysOf(c.openTarget()).get(t.Context(), 0)
 		if beat.generation != 1 || mirror != beat.mirror() || err != nil {
 			t.Errorf("the beat is %+v, and older programs find %+v: %v", beat, mirror, err)
 		}
@@ -316,17 +316,17 @@ func TestNodesAndAWaitingCloneFollowAChangeOfKey(t *testing.T) {
 		for range 3 {
 			beat, _ := c.presentBeat()
 			beat.Versions = maxKeyVersions
-			check(t, c.openTarget().heartbeatKeys().put(t.Context(), beat))
+			check(t, heartbeatKeysOf(c.openTarget()).put(t.Context(), beat))
 			c.wait(heartbeatInterval + 2*heartbeatPoll)
 		}
 		c.wait(heartbeatInterval)
 
-		left, err := c.openTarget().heartbeatKeys().list(t.Context(), 0)
+		left, err := heartbeatKeysOf(c.openTarget()).list(t.Context(), 0)
 		if !slices.Equal(left, []uint64{3, 4}) {
 			t.Errorf("the bucket has the generations %v: %v", left, err)
 		}
 		for id, s := range clone.nodes {
-			if !s.isExcluded(s.host.View().Backup()) {
+			if !s.heartbeats.isExcluded(s.host.View().Backup()) {
 				t.Errorf("node %d of the clone is not excluded", id)
 			}
 		}
@@ -350,7 +350,7 @@ func TestStalledBeatsDoNotExcludeANodeThatMissedThem(t *testing.T) {
 		c.crash(2)
 		c.startAll()
 		for _, beat := range stalled {
-			check(t, c.openTarget().heartbeatKeys().put(t.Context(), beat))
+			check(t, heartbeatKeysOf(c.openTarget()).put(t.Context(), beat))
 			c.wait(3 * heartbeatPoll)
 		}
 		c.expectFindings("after the stall")

@@ -50,7 +50,7 @@ type heartbeatKeys struct {
 	location string
 }
 
-func (t *target) heartbeatKeys() heartbeatKeys {
+func heartbeatKeysOf(t *target) heartbeatKeys {
 	return heartbeatKeys{withoutCheck(t.bucket), t.cluster, t.settings.To}
 }
 

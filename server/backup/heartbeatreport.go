@@ -57,11 +57,11 @@ func (s *silence) record(err error) {
 
 // heartbeatFailure returns why this node has stored no beat for the lapse, or nil if it has, or
 // need not. It goes by the time, so that it also notices a request that hangs.
-func (s *Shipper) heartbeatFailure() error {
-	if !s.leads(wire.MetadataGroup) {
+func (h *heartbeats) heartbeatFailure() error {
+	if !h.leads(wire.MetadataGroup) {
 		return nil
 	}
-	quiet := &s.heartbeats.silence
+	quiet := &h.silence
 	quiet.mu.Lock()
 	defer quiet.mu.Unlock()
 	if quiet.since.IsZero() || time.Since(quiet.since) < heartbeatLapse {
@@ -70,22 +70,22 @@ func (s *Shipper) heartbeatFailure() error {
 	return cmp.Or(quiet.cause, errBeatStalls)
 }
 
-func (s *Shipper) heartbeatFindings() []protocol.Finding {
-	err := s.heartbeatFailure()
+func (h *heartbeats) heartbeatFindings() []protocol.Finding {
+	err := h.heartbeatFailure()
 	if err == nil {
 		return nil
 	}
-	self := s.host.NodeID()
+	self := h.host.NodeID()
 	text := phrase.Of("node %d stores no heartbeat, so a clone of this cluster could take the backup over: %s",
 		self, phrase.Detail(fmt.Sprintf("%.*s", maxCauseLength, err)))
-	next := phrase.Next("fix_heartbeat", "fix the cause, and start no clone until then; "+s.heartbeatNeeds())
+	next := phrase.Next("fix_heartbeat", "fix the cause, and start no clone until then; "+h.heartbeatNeeds())
 	return []protocol.Finding{emit.OnNode(self, findings.BackupUnguarded, text, next)}
 }
 
 // heartbeatNeeds says what a bucket must allow, for an operator whose bucket refuses the beats.
-func (s *Shipper) heartbeatNeeds() string {
+func (h *heartbeats) heartbeatNeeds() string {
 	const rights = "the nodes must be able to read, list, write and delete below heartbeats/"
-	if s.host.View().Level() >= level.Version11 {
+	if h.host.View().Level() >= level.Version11 {
 		return rights
 	}
 	return rights + ", and if the bucket limits the versions of an object, run `" + level.FinalizeCommand + "`"
@@ -93,7 +93,7 @@ func (s *Shipper) heartbeatNeeds() string {
 
 // logFailure logs when the failure of the heartbeat begins and ends.
 func (h *heartbeatSender) logFailure() {
-	err := h.heartbeatFailure()
+	err := h.heartbeats.heartbeatFailure()
 	switch {
 	case err != nil && !h.isFailing:
 		h.log.Warn("the backup's heartbeat cannot be stored", "error", err)

@@ -77,8 +77,7 @@ func (h *heartbeats) remember(token string) {
 func lastTokens(tokens []string) []string { return tokens[max(len(tokens)-maxTokens, 0):] }
 
 // storeTokens brings tokensFile up to date, unless ctx ends first.
-func (s *Shipper) storeTokens(ctx context.Context) {
-	h := &s.heartbeats
+func (h *heartbeats) storeTokens(ctx context.Context) {
 	select {
 	case h.fileTurn <- struct{}{}:
 		defer func() { <-h.fileTurn }()
@@ -90,53 +89,53 @@ func (s *Shipper) storeTokens(ctx context.Context) {
 	h.mu.Unlock()
 	text, _ := json.Marshal(tokens) // Strings always encode.
 	// The host reports a failing disk. The beat matters more than its record, so it goes ahead.
-	_ = fileutil.WriteAtomic(filepath.Join(s.dir, tokensFile), text)
+	_ = fileutil.WriteAtomic(filepath.Join(h.dir, tokensFile), text)
 }
 
 // loadList returns the JSON list in a file of the data directory, or nil.
-func (s *Shipper) loadList(file string) (list []string) {
-	text, err := os.ReadFile(filepath.Join(s.dir, file))
+func (h *heartbeats) loadList(file string) (list []string) {
+	text, err := os.ReadFile(filepath.Join(h.dir, file))
 	if err == nil {
 		err = json.Unmarshal(text, &list)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		s.log.Warn("a file of the backup is not used", "file", file, "error", err)
+		h.log.Warn("a file of the backup is not used", "file", file, "error", err)
 	}
 	return list
 }
 
 // tellBeat tells all nodes in reach, including this one. One that misses it asks the others.
-func (s *Shipper) tellBeat(ctx context.Context, beat ownBeat) {
-	s.heartbeats.remember(beat.Token)
+func (h *heartbeats) tellBeat(ctx context.Context, beat ownBeat) {
+	h.remember(beat.Token)
 	ctx, cancel := context.WithTimeout(ctx, gossipTimeout)
 	defer cancel()
-	tellBeatService.Gather(ctx, s.host, s.host.Reached(), beat)
+	tellBeatService.Gather(ctx, h.host, h.host.Reached(), beat)
 }
 
-func (s *Shipper) serveTellBeat(ctx context.Context, _ flotilla.NodeID, beat ownBeat) (none peerrpc.None, _ error) {
-	s.heartbeats.remember(beat.Token)
+func (h *heartbeats) serveTellBeat(ctx context.Context, _ flotilla.NodeID, beat ownBeat) (none peerrpc.None, _ error) {
+	h.remember(beat.Token)
 	if beat.Admits != "" {
-		s.heartbeats.update(beat.Admits, func(seen *sighting) { seen.Watch = seen.Admit() })
+		h.update(beat.Admits, func(seen *sighting) { seen.Watch = seen.Admit() })
 	}
-	s.heartbeats.wasTold.Store(true)
-	s.storeTokens(ctx)
+	h.wasTold.Store(true)
+	h.storeTokens(ctx)
 	return none, nil
 }
 
-func (s *Shipper) serveAskBeat(_ context.Context, _ flotilla.NodeID, beat ownBeat) (beatKnown, error) {
-	return beatKnown{s.heartbeats.originOf(beat.Token) == heartbeat.Own}, nil
+func (h *heartbeats) serveAskBeat(_ context.Context, _ flotilla.NodeID, beat ownBeat) (beatKnown, error) {
+	return beatKnown{h.originOf(beat.Token) == heartbeat.Own}, nil
 }
 
-func (s *Shipper) serveAskEarlierBeat(_ context.Context, _ flotilla.NodeID, beat ownBeat) (beatKnown, error) {
-	return beatKnown{s.heartbeats.originOf(beat.Token) == heartbeat.Earlier}, nil
+func (h *heartbeats) serveAskEarlierBeat(_ context.Context, _ flotilla.NodeID, beat ownBeat) (beatKnown, error) {
+	return beatKnown{h.originOf(beat.Token) == heartbeat.Earlier}, nil
 }
 
 // askOrigin returns what the nodes in reach know of a token.
-func (s *Shipper) askOrigin(ctx context.Context, token string) heartbeat.Origin {
+func (h *heartbeats) askOrigin(ctx context.Context, token string) heartbeat.Origin {
 	isKnown := func(service peerrpc.Service[ownBeat, beatKnown]) bool {
 		ctx, cancel := context.WithTimeout(ctx, gossipTimeout)
 		defer cancel()
-		for a := range service.Each(ctx, s.host, s.host.Reached(), ownBeat{Token: token}) {
+		for a := range service.Each(ctx, h.host, h.host.Reached(), ownBeat{Token: token}) {
 			if a.Reply.IsKnown {
 				return true
 			}
@@ -146,7 +145,7 @@ func (s *Shipper) askOrigin(ctx context.Context, token string) heartbeat.Origin 
 	switch {
 	case isKnown(askBeatService):
 		return heartbeat.Own
-	case s.heartbeats.originOf(token) == heartbeat.Earlier, isKnown(askEarlierBeatService):
+	case h.originOf(token) == heartbeat.Earlier, isKnown(askEarlierBeatService):
 		return heartbeat.Earlier
 	}
 	return heartbeat.Unknown

@@ -19,13 +19,13 @@ import (
 
 // awaitHeartbeat looks at the heartbeat of t's folder until isEnough accepts what the node knows,
 // or another cluster proves to run. isEnough must accept a heartbeat that stands still.
-func (s *Shipper) awaitHeartbeat(
+func (h *heartbeats) awaitHeartbeat(
 	ctx context.Context,
 	t *target,
 	isEnough func(heartbeat.Watch) bool,
 ) (seen sighting, runs bool, err error) {
 	look := func() (_ heartbeat.Watch, err error) {
-		seen, err = s.lookAtHeartbeat(ctx, t)
+		seen, err = h.lookAtHeartbeat(ctx, t)
 		return seen.Watch, err
 	}
 	_, runs, err = heartbeat.Await(look, pauseIn(ctx), isEnough)
@@ -37,41 +37,37 @@ func pauseIn(ctx context.Context) func() error {
 }
 
 // awaitFolder is checkHeartbeat for work that is not repeated soon.
-func (s *Shipper) awaitFolder(ctx context.Context, t *target) error {
-	seen, _, err := s.awaitHeartbeat(ctx, t, func(w heartbeat.Watch) bool { return !w.IsWaiting() })
+func (h *heartbeats) awaitFolder(ctx context.Context, t *target) error {
+	seen, _, err := h.awaitHeartbeat(ctx, t, func(w heartbeat.Watch) bool { return !w.IsWaiting() })
 	if err != nil {
 		return err
 	}
-	return seen.refusal()
+	return refusalOf(seen.Watch)
 }
 
 // learnWhoseLocation runs before the backup leaves a location. If the heartbeat there may still be
 // that of another cluster, it waits to find out. Nobody watches it afterwards, and a clone would go
 // on to take its original's backup for a former one of its own. No failure holds up the move.
-func (s *Shipper) learnWhoseLocation(ctx context.Context, location catalog.Backup) {
-	t, err := s.open(location)
+func (h *heartbeats) learnWhoseLocation(ctx context.Context, location catalog.Backup) {
+	t, err := h.open(location)
 	if err != nil {
 		return
 	}
 	defer t.close()
-	if !s.heartbeats.lastSighting(t).IsWaiting() {
+	if !h.lastSighting(t).IsWaiting() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, heartbeatLapse+2*heartbeatPoll)
 	defer cancel()
-	if errors.Is(s.awaitFolder(ctx, t), errOtherCluster) {
+	if errors.Is(h.awaitFolder(ctx, t), errOtherCluster) {
 		_ = syncutil.Sleep(ctx, 2*heartbeatPoll) // The other nodes must see that too.
 	}
 }
 
-// claimFolder is the last step before `backup configure` stores the settings of t. It fails while
-// another cluster beats there, or if the bucket takes no beat. Otherwise it ends the exclusion of
-// all nodes, and registers the series. The nodes then compare the folder with their logs, as they
-// do after a start.
-func (s *Shipper) claimFolder(ctx context.Context, t *target) error {
-	ctx, cancel := context.WithTimeout(ctx, 2*heartbeatLapse+probeTimeout)
-	defer cancel()
-	seen, runs, err := s.awaitHeartbeat(ctx, t, heartbeat.Watch.IsFree)
+// claim makes the heartbeat of t this cluster's. It fails while another cluster beats there, or if
+// the bucket refuses the beat. Otherwise it ends the exclusion of all nodes.
+func (h *heartbeats) claim(ctx context.Context, t *target) error {
+	seen, runs, err := h.awaitHeartbeat(ctx, t, heartbeat.Watch.IsFree)
 	if err != nil {
 		return err
 	} else if runs {
@@ -79,31 +75,30 @@ func (s *Shipper) claimFolder(ctx context.Context, t *target) error {
 			"such as a clone or the original of this one: choose another location, or stop that cluster", t.settings.To)
 	}
 
-	beat, err := s.tryBeat(ctx, t, seen.beat)
+	beat, err := h.tryBeat(ctx, t, seen.beat)
 	if err != nil {
-		return fmt.Errorf("%w; %s", err, s.heartbeatNeeds())
+		return fmt.Errorf("%w; %s", err, h.heartbeatNeeds())
 	}
-	s.tellBeat(ctx, ownBeat{Token: beat.Token, Admits: t.heartbeatName()})
-	_, err = s.register(ctx, t)
-	return err
+	h.tellBeat(ctx, ownBeat{Token: beat.Token, Admits: heartbeatNameOf(t)})
+	return nil
 }
 
 // tryBeat stores the beat that follows read, and waits for the result. It tries a second time,
 // which leaves a key that is full.
-func (s *Shipper) tryBeat(ctx context.Context, t *target, read storedBeat) (beat storedBeat, err error) {
+func (h *heartbeats) tryBeat(ctx context.Context, t *target, read storedBeat) (beat storedBeat, err error) {
 	// A running node follows the heartbeat without a listing, but needs one at its next start.
-	if _, err := t.heartbeatKeys().list(ctx, read.generation); err != nil {
+	if _, err := heartbeatKeysOf(t).list(ctx, read.generation); err != nil {
 		return storedBeat{}, err
 	}
 	for range 2 {
-		beat = s.announceBeat(ctx, t, read)
-		err = s.storeBeat(ctx, t, beat)
+		beat = h.announceBeat(ctx, t, read)
+		err = h.storeBeat(ctx, t, beat)
 		if err == nil {
 			break
 		}
 	}
 	if err == nil && beat.generation != read.generation {
-		err = t.heartbeatKeys().sweep(ctx, read, beat, 0)
+		err = heartbeatKeysOf(t).sweep(ctx, read, beat, 0)
 	}
 	return beat, err
 }
@@ -140,27 +135,27 @@ func (r *Reader) HasWriter(ctx context.Context, isOwn func() (bool, error)) (boo
 }
 
 // isExcluded reports whether another cluster keeps this node out of a location for good.
-func (s *Shipper) isExcluded(location catalog.Backup) bool {
-	return slices.Contains(s.heartbeats.exclusions(), heartbeatName(s.cluster(), location))
+func (h *heartbeats) isExcluded(location catalog.Backup) bool {
+	return slices.Contains(h.exclusions(), heartbeatName(h.cluster(), location))
 }
 
 // handleShowHeartbeat looks at the heartbeat for a recovery or a purge. It reports an own beat too,
 // because that may only be the last that the survivors were told of before they were cut off.
-func (s *Shipper) handleShowHeartbeat(ctx context.Context, named ops.BackupLocation) (none ops.Heartbeat, _ error) {
-	own := s.host.View().Backup()
+func (cr *Comparer) handleShowHeartbeat(ctx context.Context, named ops.BackupLocation) (none ops.Heartbeat, _ error) {
+	own := cr.host.View().Backup()
 	if own.IsZero() && !named.IsNamed() {
 		return none, nil
 	}
 	// The function may outlast readLocation, so it hands its result over through a channel.
 	found := make(chan sighting, 1)
 	look := func(ctx context.Context, t *target, _ map[wire.ClusterID]foundTimeline) error {
-		seen, err := s.lookAtHeartbeat(ctx, t)
+		seen, err := cr.heartbeats.lookAtHeartbeat(ctx, t)
 		found <- seen
 		return err
 	}
-	settings, _, err := s.locate(ctx, own, named)
+	settings, _, err := cr.locate(ctx, own, named)
 	if err == nil {
-		err = s.readLocation(ctx, settings, reachTimeout, look)
+		err = cr.readLocation(ctx, settings, reachTimeout, look)
 	}
 	if err != nil {
 		return ops.Heartbeat{Error: err.Error()}, nil

@@ -17,10 +17,8 @@ import (
 // This file reads the heartbeat (see heartbeat.go) for a node, and refuses its changes of a folder
 // in which another cluster may run. Package heartbeat has the rules.
 
-// These errors refuse a change of the folder. The first passes by itself, and is no failure.
+// These errors refuse a change of the folder, as errHeartbeatPending does.
 var (
-	errHeartbeatPending = errors.New("the backup has a heartbeat from before this node's start, " +
-		"or from another cluster, and the node waits to see whether the heartbeat continues")
 	errCutOff = errors.New("the backup has had the heartbeat of nodes that this one does not reach, " +
 		"so it uploads nothing until it reaches them, or the cluster is recovered")
 	errOtherCluster = errors.New("the backup has had the heartbeat of another running cluster, " +
@@ -53,8 +51,6 @@ func refusalOf(w heartbeat.Watch) error {
 	return nil
 }
 
-func (s sighting) refusal() error { return refusalOf(s.Watch) }
-
 // age returns the time since the last look. The monotonic clock may stand still while a virtual
 // machine is paused, so it asks both clocks.
 func (s sighting) age() time.Duration {
@@ -84,6 +80,9 @@ func lookOf(beat storedBeat, epoch, began time.Time) heartbeat.Look {
 
 // heartbeats is what a node knows of the heartbeats at all locations that it has looked at.
 type heartbeats struct {
+	*Node
+	forks *forkDetector
+
 	// mu guards own and watches, and each sighting there.
 	mu sync.Mutex
 	// own has the last tokens of this cluster. They hold at any place, since a folder may have
@@ -112,18 +111,17 @@ type heartbeatWatch struct {
 }
 
 // loadHeartbeats prepares s.heartbeats with what earlier processes have noted.
-func (s *Shipper) loadHeartbeats() {
-	h := &s.heartbeats
+func (h *heartbeats) loadHeartbeats() {
 	h.epoch, h.fileTurn = time.Now(), make(chan struct{}, 1)
 	h.watches = map[string]*heartbeatWatch{}
-	h.earlier, h.inFile = s.loadList(tokensFile), s.loadList(excludedFile)
+	h.earlier, h.inFile = h.loadList(tokensFile), h.loadList(excludedFile)
 	for _, name := range h.inFile {
 		h.update(name, func(seen *sighting) { seen.Watch = seen.Exclude() })
 	}
 }
 
-// heartbeatName identifies the heartbeat of t's folder among those of all locations.
-func (t *target) heartbeatName() string { return heartbeatName(t.cluster, t.settings) }
+// heartbeatNameOf identifies the heartbeat of t's folder among those of all locations.
+func heartbeatNameOf(t *target) string { return heartbeatName(t.cluster, t.settings) }
 
 func heartbeatName(cluster wire.ClusterID, settings catalog.Backup) string {
 	return records.HeartbeatKey(cluster, 0) + " at " + backupLocationOf(settings).location
@@ -162,26 +160,26 @@ func (h *heartbeats) update(name string, change func(*sighting)) sighting {
 
 // lastSighting makes no request.
 func (h *heartbeats) lastSighting(t *target) sighting {
-	return h.update(t.heartbeatName(), func(*sighting) {})
+	return h.update(heartbeatNameOf(t), func(*sighting) {})
 }
 
 // checkHeartbeat fails if the heartbeat does not let this node change t's folder, or cannot be
 // read. runHeartbeat keeps the sighting of the present folder fresh, so it seldom makes a request.
-func (s *Shipper) checkHeartbeat(ctx context.Context, t *target) (err error) {
-	seen := s.heartbeats.lastSighting(t)
-	if !seen.wasRead || s.isLookDue(seen, heartbeatInterval+2*heartbeatPoll) {
-		seen, err = s.lookAtHeartbeat(ctx, t)
+func (h *heartbeats) checkHeartbeat(ctx context.Context, t *target) (err error) {
+	seen := h.lastSighting(t)
+	if !seen.wasRead || h.isLookDue(seen, heartbeatInterval+2*heartbeatPoll) {
+		seen, err = h.lookAtHeartbeat(ctx, t)
 	}
 	if err != nil {
 		return err
 	}
-	return seen.refusal()
+	return refusalOf(seen.Watch)
 }
 
 // isLookDue reports whether seen is older than maxAge, or than heartbeatPoll if the node's refusal
 // may end at any moment.
-func (s *Shipper) isLookDue(seen sighting, maxAge time.Duration) bool {
-	if seen.Exclusion() == heartbeat.AsCutOff && s.catalogHasLeader() {
+func (h *heartbeats) isLookDue(seen sighting, maxAge time.Duration) bool {
+	if seen.Exclusion() == heartbeat.AsCutOff && h.catalogHasLeader() {
 		return true
 	} else if seen.IsWaiting() {
 		maxAge = heartbeatPoll
@@ -190,9 +188,9 @@ func (s *Shipper) isLookDue(seen sighting, maxAge time.Duration) bool {
 }
 
 // lookAtHeartbeat reads the heartbeat of t's folder, and returns what the node then knows of it.
-func (s *Shipper) lookAtHeartbeat(ctx context.Context, t *target) (sighting, error) {
-	name := t.heartbeatName()
-	turn := s.heartbeats.watch(name).turn
+func (h *heartbeats) lookAtHeartbeat(ctx context.Context, t *target) (sighting, error) {
+	name := heartbeatNameOf(t)
+	turn := h.watch(name).turn
 	select {
 	case turn <- struct{}{}:
 		defer func() { <-turn }()
@@ -200,43 +198,43 @@ func (s *Shipper) lookAtHeartbeat(ctx context.Context, t *target) (sighting, err
 		return sighting{}, ctx.Err()
 	}
 
-	last, began := s.heartbeats.lastSighting(t), time.Now()
-	beat, err := last.read(ctx, t.heartbeatKeys())
+	last, began := h.lastSighting(t), time.Now()
+	beat, err := last.read(ctx, heartbeatKeysOf(t))
 	if err != nil {
-		s.heartbeats.update(name, func(seen *sighting) {
+		h.update(name, func(seen *sighting) {
 			seen.Watch, seen.lookedAt, seen.wasRead = seen.Fail(), began, false
 		})
 		return sighting{}, err
 	}
 
-	look := lookOf(beat, s.heartbeats.epoch, began)
-	look.Origin, look.HasLeader = s.identify(ctx, beat.Token, last.Watch)
+	look := lookOf(beat, h.epoch, began)
+	look.Origin, look.HasLeader = h.identify(ctx, beat.Token, last.Watch)
 	if ctx.Err() != nil {
 		return sighting{}, ctx.Err() // The peers have had no time to answer.
 	}
 	if look.Origin == heartbeat.Own {
 		// However many later beats fail, the nodes must still know the one that the bucket has.
-		s.heartbeats.remember(beat.Token)
+		h.remember(beat.Token)
 	}
 	mayBeOthers := beat.Token != "" && look.Origin != heartbeat.Own
 	if mayBeOthers && beat != last.beat && !last.lookedAt.IsZero() {
-		s.forgetListing(t) // The sender may have uploaded since.
+		h.forks.forgetListing(t) // The sender may have uploaded since.
 	}
-	return s.heartbeats.update(name, func(seen *sighting) {
+	return h.update(name, func(seen *sighting) {
 		seen.Watch, seen.beat, seen.lookedAt, seen.wasRead = seen.Next(look), beat, began, true
 	}), nil
 }
 
 // identify returns the fields Origin and HasLeader of a look that has found token.
-func (s *Shipper) identify(ctx context.Context, token string, w heartbeat.Watch) (_ heartbeat.Origin, hasLeader bool) {
+func (h *heartbeats) identify(ctx context.Context, token string, w heartbeat.Watch) (_ heartbeat.Origin, hasLeader bool) {
 	if token == "" {
-		return heartbeat.Unknown, w.Exclusion() == heartbeat.AsCutOff && s.confirmCatalog(ctx)
+		return heartbeat.Unknown, w.Exclusion() == heartbeat.AsCutOff && h.confirmCatalog(ctx)
 	}
 	wasOwn := w.Last().Token == token && w.Last().Origin == heartbeat.Own
-	if wasOwn || s.heartbeats.originOf(token) == heartbeat.Own {
+	if wasOwn || h.originOf(token) == heartbeat.Own {
 		return heartbeat.Own, false
 	}
 	// In this order, a node that has just returned to its cluster reaches the peers that know.
-	hasLeader = s.confirmCatalog(ctx)
-	return s.askOrigin(ctx, token), hasLeader
+	hasLeader = h.confirmCatalog(ctx)
+	return h.askOrigin(ctx, token), hasLeader
 }

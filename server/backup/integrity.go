@@ -16,7 +16,7 @@ import (
 //     older backup. Only the keyspace's watermark reveals the loss: it is stored separately, and
 //     says how far the keyspace was uploaded.
 //
-// A history (keyspaceHistory) is all that the folder holds of one group under one name. It consists
+// A history (History) is all that the folder holds of one group under one name. It consists
 // of pieces, which all carry that name and group. A chain is a full copy (the base) with the
 // changes that follow it without a hole. If there are further pieces beyond a hole, chain.afterGap
 // is the first of them. A Moment is the point to restore to, and its zero value means the
@@ -26,10 +26,10 @@ import (
 // each of those names, and the histories of all other names.
 func (r *Reader) dropMixedNames(
 	ctx context.Context,
-	histories []*keyspaceHistory,
+	histories []*History,
 	m Moment,
-) (intact []*keyspaceHistory, faults map[string]error) {
-	byName := map[string][]*keyspaceHistory{}
+) (intact []*History, faults map[string]error) {
+	byName := map[string][]*History{}
 	faults = map[string]error{}
 	for _, history := range histories {
 		byName[history.pieces[0].Name] = append(byName[history.pieces[0].Name], history)
@@ -84,7 +84,7 @@ func (p *plan) checkEnds() {
 }
 
 // lostEnd returns an error if the history's newest chain has no gap, but ends before its watermark.
-func (a *account) lostEnd(history *keyspaceHistory) error {
+func (a *account) lostEnd(history *History) error {
 	c, found := history.newestChain()
 	if !found || c.afterGap != nil {
 		return nil
@@ -97,7 +97,7 @@ func (a *account) lostEnd(history *keyspaceHistory) error {
 // only one name at a time. names collects the mixed names that it has found.
 type mixtureSearch struct {
 	reader    *Reader
-	histories []*keyspaceHistory
+	histories []*History
 	names     []string
 }
 
@@ -106,11 +106,11 @@ type mixtureSearch struct {
 //
 // That needs the histories of one name to be adjacent in the listing. They are adjacent once all
 // packs have been split into the keyspaces' own folders.
-func (m *mixtureSearch) add(ctx context.Context, history *keyspaceHistory) {
+func (m *mixtureSearch) add(ctx context.Context, history *History) {
 	if len(m.histories) > 0 && m.histories[0].pieces[0].Name != history.pieces[0].Name {
 		m.result(ctx)
 	}
-	m.histories = append(m.histories, &keyspaceHistory{slices.Clone(history.pieces)})
+	m.histories = append(m.histories, &History{slices.Clone(history.pieces)})
 }
 
 // result checks and then drops the histories that m holds. It returns all mixed names found so far.

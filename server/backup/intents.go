@@ -92,6 +92,10 @@ func (r *Reader) findUploaded(ctx context.Context, intents []records.Extent) ([]
 	return append(found, more...), err
 }
 
+// fewNames is the number of keys or names up to which each is listed by itself. For more, one listing
+// of the folder that contains them is cheaper.
+const fewNames = 4
+
 // findAnnounced returns the announced objects that exist. It normally looks for each with a listing
 // whose prefix is the object's key. But an upload that keeps failing leaves many intents. So if a
 // group has more than fewNames of them, findAnnounced lists that group's folder instead.
@@ -117,7 +121,12 @@ func (r *Reader) findAnnounced(ctx context.Context, intents []records.Extent) ([
 //   - v lists a later base or snapshot of its group, and the intent is not for a marker of
 //     deletion (records.KindEnded).
 //   - It is older than intentLifetime, so its upload was given up.
-func (v *inventory) deleteFulfilled(ctx context.Context, t *target, intents []records.Extent) error {
+func (v *inventory) deleteFulfilled(
+	ctx context.Context,
+	b bucket.Bucket,
+	timeline wire.ClusterID,
+	intents []records.Extent,
+) error {
 	var keys []string
 	for _, e := range intents {
 		covers := func(x records.InventoryEntry) bool {
@@ -128,11 +137,11 @@ func (v *inventory) deleteFulfilled(ctx context.Context, t *target, intents []re
 		}
 		givenUp := time.Since(timeAt(e.Last)) > intentLifetime
 		if givenUp || slices.ContainsFunc(v.entries[records.HistoryID{Name: e.Name, Group: e.Group}], covers) {
-			keys = append(keys, e.IntentKey(t.timelineID))
+			keys = append(keys, e.IntentKey(timeline))
 		}
 	}
 	if len(keys) == 0 {
 		return nil
 	}
-	return t.bucket.Delete(ctx, keys)
+	return b.Delete(ctx, keys)
 }

@@ -131,7 +131,7 @@ func (v *inventory) trim(id records.HistoryID) {
 	}
 
 	// The timeline is only a part of the pieces' keys, which a timeline ignores.
-	times := newTimeOrder(&keyspaceHistory{v.pieces(wire.ClusterID{}, id)})
+	times := newTimeOrder(&History{v.pieces(wire.ClusterID{}, id)})
 	if len(times.falls()) > 0 {
 		v.disordered[id] = true
 	}
@@ -210,7 +210,7 @@ func (v *inventory) put(ctx context.Context, b bucket.Bucket, timeline wire.Clus
 
 	key = records.NewPartKey(timeline)
 	if !v.complete {
-		stored.Seal, err = readerOf(b, timeline).sealAfterLoss(ctx, key)
+		stored.Seal, err = NewReader(b, timeline).sealAfterLoss(ctx, key)
 		if err != nil {
 			return "", err
 		}
@@ -417,7 +417,7 @@ func (v *inventory) merge(histories []records.InventoryHistory) {
 // still in packs. name selects one keyspace, or all if it is empty. Histories of the same name are
 // visited one after another. If the inventory was used instead of a listing, eachSorted sets
 // r.usedInventory.
-func (r *Reader) eachSorted(ctx context.Context, name string, need scope, visit func(*keyspaceHistory) error) error {
+func (r *Reader) eachSorted(ctx context.Context, name string, need scope, visit func(*History) error) error {
 	if need == newestState {
 		v, err := r.currentInventory(ctx, records.KeyspacesFolder(r.timelineID, name))
 		switch {
@@ -468,7 +468,7 @@ func (v *inventory) with(pieces []piece) *inventory {
 }
 
 // each visits the histories of the keyspace name, or of all keyspaces if name is empty.
-func (v *inventory) each(timeline wire.ClusterID, name string, visit func(*keyspaceHistory) error) error {
+func (v *inventory) each(timeline wire.ClusterID, name string, visit func(*History) error) error {
 	ids := slices.SortedFunc(maps.Keys(v.entries), func(a, b records.HistoryID) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Group, b.Group))
 	})
@@ -476,7 +476,7 @@ func (v *inventory) each(timeline wire.ClusterID, name string, visit func(*keysp
 		if id.Name == "" || (name != "" && id.Name != name) {
 			continue
 		}
-		if err := visit(&keyspaceHistory{v.pieces(timeline, id)}); err != nil {
+		if err := visit(&History{v.pieces(timeline, id)}); err != nil {
 			return err
 		}
 	}
@@ -487,7 +487,7 @@ func (v *inventory) each(timeline wire.ClusterID, name string, visit func(*keysp
 // new part also lists the objects that intents have announced, and those intents are then deleted.
 // It reports whether the inventory is complete.
 func (t *target) mergeInventory(ctx context.Context) (complete bool, _ error) {
-	r := readerOf(t.bucket, t.timelineID)
+	r := t.reader()
 	intents, err := listIntents(ctx, r.bucket, r.timelineID, "")
 	if err != nil {
 		return false, err
@@ -507,7 +507,7 @@ func (t *target) mergeInventory(ctx context.Context) (complete bool, _ error) {
 			return false, err
 		}
 	}
-	return v.complete, v.deleteFulfilled(ctx, t, intents)
+	return v.complete, v.deleteFulfilled(ctx, t.bucket, t.timelineID, intents)
 }
 
 // isMerged reports whether the inventory was read from a single part, not counting its seal.

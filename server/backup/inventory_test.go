@@ -44,7 +44,7 @@ func (c *cluster) backUpToS3() (*s3test.Server, *target, []ops.Remains) {
 func (c *cluster) ship(g flotilla.GroupID, command []byte) error {
 	want := c.apply(g, command)
 	c.wait(2 * shipInterval)
-	if got := c.nodes[1].keyspaceStatus(g); got.Revision != want.revision {
+	if got := c.nodes[1].reporter.keyspaceStatus(g); got.Revision != want.revision {
 		return fmt.Errorf("the backup has %+v, want revision %d", got, want.revision)
 	}
 	return nil
@@ -56,16 +56,16 @@ func TestWayBackAsksAsMuchAfterAYearAsAfterADay(t *testing.T) {
 		followers := []flotilla.GroupID{c.importFollower("b", 5), c.importFollower("c", 5)}
 		c.wait(2 * shipInterval)
 		ctx := t.Context()
-		compared, err := c.nodes[1].Compare(ctx, ops.BackupLocation{}, lost)
+		compared, err := c.nodes[1].comparer.Compare(ctx, ops.BackupLocation{}, lost)
 		check(t, err)
 		copies := []ops.BackupCopy{compared.Copies[lost[0].Group]}
 		ways := map[string]func() error{
 			"comparing": func() error {
-				_, err := c.nodes[1].Compare(ctx, ops.BackupLocation{}, lost)
+				_, err := c.nodes[1].comparer.Compare(ctx, ops.BackupLocation{}, lost)
 				return err
 			},
 			"reconciling": func() error {
-				_, err := to.findLostChanges(ctx, c.nodes[1].host.View(), nil)
+				_, err := findLostChanges(ctx, to.reader(), c.nodes[1].host.View(), nil)
 				return err
 			},
 			"recovering": func() error {
@@ -151,7 +151,7 @@ func TestWayBackAsksAsMuchAfterAYearAsAfterADay(t *testing.T) {
 		// The search for earlier keyspaces turns to the inventory once a folder has over 20 days.
 		past := func() error {
 			w, _, err := c.reader().LastWritten(ctx, "a")
-			if w.Revision != c.nodes[1].keyspaceStatus(lost[0].Group).Revision {
+			if w.Revision != c.nodes[1].reporter.keyspaceStatus(lost[0].Group).Revision {
 				t.Errorf("the last keyspace with data is %+v", w)
 			}
 			return err
@@ -190,7 +190,7 @@ func TestLongComparisonGoesOnInTheNextRequest(t *testing.T) {
 		var listed []uint64
 		for len(listed) < 10 {
 			ctx, cancel := context.WithTimeout(t.Context(), 12*time.Second)
-			compared, err := c.nodes[1].Compare(ctx, ops.BackupLocation{}, lost)
+			compared, err := c.nodes[1].comparer.Compare(ctx, ops.BackupLocation{}, lost)
 			cancel()
 			if still, ok := errors.AsType[*ops.StillListing](err); ok {
 				listed = append(listed, still.Objects)
@@ -217,7 +217,7 @@ func TestLongSearchForAPastGoesOnInTheNextRequest(t *testing.T) {
 		ask := func() ops.Pasts {
 			ctx, cancel := context.WithTimeout(t.Context(), 12*time.Second)
 			defer cancel()
-			pasts, err := c.nodes[1].Past(ctx, ops.PastRequest{Keyspaces: []string{"a"}})
+			pasts, err := c.nodes[1].past.Past(ctx, ops.PastRequest{Keyspaces: []string{"a"}})
 			check(t, err)
 			return pasts
 		}
@@ -259,7 +259,7 @@ func (c *cluster) expectSameEnd(wantInventory bool) {
 	c.t.Helper()
 	r := c.reader()
 	end := func(need scope) (last wire.Index) {
-		check(c.t, r.eachKeyspace(c.t.Context(), "a", need, func(history *keyspaceHistory) error {
+		check(c.t, r.eachKeyspace(c.t.Context(), "a", need, func(history *History) error {
 			for _, p := range history.pieces {
 				last = max(last, p.To)
 			}
@@ -282,9 +282,9 @@ func TestNoCrashHidesAnObjectFromTheInventory(t *testing.T) {
 			func() error {
 				c.apply(g, put("k", "v", 0))
 				c.wait(shipInterval)
-				return s.sortPacks(ctx, to)
+				return s.sorter.sortPacks(ctx, to)
 			},
-			func() error { return s.audit(ctx, to) },
+			func() error { return s.auditor.audit(ctx, to) },
 			func() error {
 				large.To++
 				putErr := putEmpty(ctx, to, large)

@@ -155,7 +155,7 @@ func (r *Reader) KeyHistory(ctx context.Context, q KeyQuery) (h *KeyHistory, err
 
 // leg is one chain of one of the keyspaces that have had a name.
 type leg struct {
-	history *keyspaceHistory
+	history *History
 	chain
 }
 
@@ -249,7 +249,7 @@ func (h *KeyHistory) lacks(format string, args ...any) {
 }
 
 // legsOf returns the chains of the histories of one name, in the order in which they had the name.
-func (a *account) legsOf(ctx context.Context, histories []*keyspaceHistory) (legs []leg, _ error) {
+func (a *account) legsOf(ctx context.Context, histories []*History) (legs []leg, _ error) {
 	for i, history := range histories {
 		for _, c := range history.chains() {
 			l := leg{history, c}
@@ -280,7 +280,7 @@ func (a *account) isLeftOver(ctx context.Context, l leg) (bool, error) {
 }
 
 // chooseLegs returns the chains that cover the times of q. There is at least one.
-func (a *account) chooseLegs(ctx context.Context, histories []*keyspaceHistory, q KeyQuery) ([]leg, error) {
+func (a *account) chooseLegs(ctx context.Context, histories []*History, q KeyQuery) ([]leg, error) {
 	all, err := a.legsOf(ctx, histories)
 	if err != nil {
 		return nil, err

@@ -125,7 +125,7 @@ func (l *ledger) mark(kind EntryKind) {
 	for _, key := range slices.Sorted(maps.Keys(l.keys)) {
 		lines = append(lines, "state "+key+"="+l.keys[key])
 	}
-	_, revision := l.leader(l.group).node.Store().Lookup(l.group).Latest()
+	_, revision := l.leader(l.group).keyspaces.Store().Lookup(l.group).Latest()
 	l.record(recordedState{time: time.Now(), revision: revision}, lines)
 }
 

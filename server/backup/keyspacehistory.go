@@ -33,7 +33,7 @@ type piece struct {
 	spare bucket.Object
 }
 
-// keyspaceHistory is everything that the bucket holds of one group under one name. Restores, audits
+// History is everything that the bucket holds of one group under one name. Restores, audits
 // and the retention all work on it. It is built from listings and pack indexes, so it needs no
 // private key. A name has several histories if its keyspace was restored, or deleted and
 // created again.
@@ -56,7 +56,7 @@ type piece struct {
 //   - The pieces are in no particular order. ofKind sorts them.
 //   - Pieces may overlap or repeat, because a new leader may ship commands again. Overlapping
 //     pieces agree, unless the folder mixes two histories (see ErrMixed).
-type keyspaceHistory struct{ pieces []piece }
+type History struct{ pieces []piece }
 
 // eachHistory lists a folder, and calls visit with the history of each group in it. timeline is the
 // id under which the cluster's objects are stored, and objects with other keys are ignored.
@@ -66,9 +66,9 @@ func eachHistory(
 	b bucket.Bucket,
 	timeline wire.ClusterID,
 	folder string,
-	visit func(*keyspaceHistory) error,
+	visit func(*History) error,
 ) error {
-	var history keyspaceHistory
+	var history History
 	for o, err := range b.List(ctx, folder) {
 		if err != nil {
 			return fmt.Errorf("list %s: %w", folder, err)
@@ -80,10 +80,10 @@ func eachHistory(
 		// The listing is sorted by key, so another group or name means that the history so far is
 		// complete.
 		if len(history.pieces) > 0 && (e.Group != history.pieces[0].Group || e.Name != history.pieces[0].Name) {
-			if err := visit(&keyspaceHistory{history.pieces}); err != nil {
+			if err := visit(&History{history.pieces}); err != nil {
 				return err
 			}
-			history = keyspaceHistory{}
+			history = History{}
 		}
 		history.pieces = append(history.pieces, piece{Extent: e, object: o})
 	}
@@ -95,7 +95,7 @@ func eachHistory(
 }
 
 // ofKind returns the pieces of one kind, in log order.
-func (history *keyspaceHistory) ofKind(k records.Kind) []piece {
+func (history *History) ofKind(k records.Kind) []piece {
 	pieces := slices.DeleteFunc(slices.Clone(history.pieces), func(p piece) bool { return p.Kind != k })
 	slices.SortStableFunc(pieces, func(a, b piece) int {
 		return compareExtents(a.Extent, b.Extent)
@@ -115,7 +115,7 @@ type chain struct {
 }
 
 // chainFrom returns the longest chain that begins with base.
-func (history *keyspaceHistory) chainFrom(base piece) chain {
+func (history *History) chainFrom(base piece) chain {
 	c := chain{base: base, end: base.Extent}
 	c.followChanges(history.ofKind(records.KindChanges))
 	c.accountForBases(history.ofKind(records.KindBase))
@@ -173,7 +173,7 @@ func (c *chain) accountForBases(bases []piece) {
 
 // chains returns the longest chains of the history, oldest first. A gap separates each chain from
 // the next.
-func (history *keyspaceHistory) chains() (chains []chain) {
+func (history *History) chains() (chains []chain) {
 	for _, base := range history.ofKind(records.KindBase) {
 		if n := len(chains); n == 0 || base.To > chains[n-1].end.To {
 			chains = append(chains, history.chainFrom(base))
@@ -219,7 +219,7 @@ func (c *chain) gapError() error {
 // chooseChain returns the chain that reaches m with the shortest replay. histories are those of one
 // name, oldest first. It tries the newest history first, and in each history the newest base that
 // is not later than m.
-func chooseChain(histories []*keyspaceHistory, m Moment) (chain, error) {
+func chooseChain(histories []*History, m Moment) (chain, error) {
 	for historyIndex, history := range slices.Backward(histories) {
 		c, found, err := history.chainTo(m)
 		if found || err != nil {
@@ -232,7 +232,7 @@ func chooseChain(histories []*keyspaceHistory, m Moment) (chain, error) {
 		if history.isMissingBaseFor(m) && !slices.ContainsFunc(histories[:historyIndex], m.isListedFor) {
 			return chain{}, fmt.Errorf("%w: the base snapshot for that time has expired, is missing, "+
 				"or was not taken yet; it has %s%s",
-				ErrNoMoment, describeSpans([]*keyspaceHistory{history}), offerEarlier(histories[:historyIndex], m))
+				ErrNoMoment, describeSpans([]*History{history}), offerEarlier(histories[:historyIndex], m))
 		}
 	}
 	if m.precedesAll(histories) {
@@ -245,7 +245,7 @@ func chooseChain(histories []*keyspaceHistory, m Moment) (chain, error) {
 // offerEarlier returns the end of a refusal, which says how to get m from the last of the earlier
 // histories of a name, or "" if that cannot give it. The backup knows only roughly when a name has
 // passed on, so the user may know better.
-func offerEarlier(earlier []*keyspaceHistory, m Moment) string {
+func offerEarlier(earlier []*History, m Moment) string {
 	if len(earlier) == 0 {
 		return ""
 	}
@@ -258,7 +258,7 @@ func offerEarlier(earlier []*keyspaceHistory, m Moment) string {
 }
 
 // precedesAll reports whether m is a time, and histories can restore only later ones.
-func (m Moment) precedesAll(histories []*keyspaceHistory) bool {
+func (m Moment) precedesAll(histories []*History) bool {
 	var spans []Span
 	for _, history := range histories {
 		spans = append(spans, history.spans()...)
@@ -270,7 +270,7 @@ func (m Moment) precedesAll(histories []*keyspaceHistory) bool {
 // chainTo returns the chain that reaches m from the newest possible base. If found is false and
 // there is no error, this history does not have m, but an earlier one may. If m lies in a gap, the
 // error comes with the chain before that gap.
-func (history *keyspaceHistory) chainTo(m Moment) (_ chain, found bool, _ error) {
+func (history *History) chainTo(m Moment) (_ chain, found bool, _ error) {
 	bases := history.ofKind(records.KindBase)
 	if len(bases) == 0 && m == (Moment{}) && len(history.ofKind(records.KindChanges)) > 0 {
 		return chain{}, false, fmt.Errorf("%w: the base snapshot that %s follows is missing",
@@ -325,7 +325,7 @@ func (m Moment) precedes(p piece) bool {
 // history's spans. The user has copied such a time from the list of spans, and means that state
 // even if another keyspace had the name by then. That happens because a keyspace that is replaced
 // applies its last command just after it has lost its name.
-func (m Moment) isListedFor(history *keyspaceHistory) bool {
+func (m Moment) isListedFor(history *History) bool {
 	return slices.ContainsFunc(history.spans(), func(s Span) bool {
 		return m.Time.Equal(s.From) || m.Time.Equal(s.To)
 	})
@@ -338,7 +338,7 @@ func (m Moment) isListedFor(history *keyspaceHistory) bool {
 //   - The retention has removed the first base, and has left a marker in its location
 //     (records.KindBegan).
 //   - m lies between the keyspace's creation and its first base (see awaited).
-func (history *keyspaceHistory) isMissingBaseFor(m Moment) bool {
+func (history *History) isMissingBaseFor(m Moment) bool {
 	has := func(k records.Kind) bool {
 		return slices.ContainsFunc(history.pieces, func(p piece) bool {
 			return p.Kind == k && !m.precedes(p)
@@ -376,7 +376,7 @@ type Span struct {
 }
 
 // spans returns one Span for each chain.
-func (history *keyspaceHistory) spans() (spans []Span) {
+func (history *History) spans() (spans []Span) {
 	for _, c := range history.chains() {
 		s := Span{
 			Name:         c.base.Name,
@@ -407,7 +407,7 @@ func (p *piece) size() int64 {
 }
 
 // describeSpans says in a few words what can be restored.
-func describeSpans(histories []*keyspaceHistory) string {
+func describeSpans(histories []*History) string {
 	var spans []Span
 	for _, history := range histories {
 		spans = append(spans, history.spans()...)
@@ -426,12 +426,12 @@ func describeSpans(histories []*keyspaceHistory) string {
 
 // compareIDs orders histories by name and group id. That is the order in which the groups were
 // made, which need not be the one in which they have had the name (see nameowners.go).
-func compareIDs(a, b *keyspaceHistory) int {
+func compareIDs(a, b *History) int {
 	return cmp.Or(cmp.Compare(a.id().Name, b.id().Name), cmp.Compare(a.id().Group, b.id().Group))
 }
 
 // hasData reports whether the history has more than markers.
-func (history *keyspaceHistory) hasData() bool {
+func (history *History) hasData() bool {
 	return slices.ContainsFunc(history.pieces, func(p piece) bool {
 		return p.Kind != records.KindEnded && p.Kind != records.KindBegan
 	})

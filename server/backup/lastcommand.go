@@ -16,8 +16,8 @@ func idOf(c flotilla.Command) records.CommandID {
 }
 
 // tiesOfBase returns the ties of the base with the extent e.
-func (s *Shipper) tiesOfBase(e records.Extent) records.Ties {
-	c := s.commandAt(e.Group, e.To)
+func (pk *packer) tiesOfBase(e records.Extent) records.Ties {
+	c := pk.commandAt(e.Group, e.To)
 	return records.Ties{Parent: records.ParentHashOf(c), Last: idOf(c)}
 }
 
@@ -28,7 +28,7 @@ func tiesOfChanges(parent records.ParentHash, commands []flotilla.Command) recor
 
 // tiesOfSnapshot returns the ties of a snapshot of a group that is neither a keyspace nor group 0.
 // Both name its last command, and are zero if the group has never had one.
-func (s *Shipper) tiesOfSnapshot(e records.Extent) (tied records.Ties) {
+func (s *snapshotSaver) tiesOfSnapshot(e records.Extent) (tied records.Ties) {
 	for index := e.To; index > 0 && tied.Last.Index == 0; index-- {
 		commands, _, err := s.host.Group(e.Group).Commands(index-1, index, 1)
 		if err != nil {

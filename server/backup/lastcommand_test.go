@@ -39,7 +39,7 @@ func TestAnEncryptedSectionNamesItsLastCommand(t *testing.T) {
 			p := piece{Extent: sampleExtent, object: bucket.Object{Key: "object", Size: int64(stored.Len())}}
 			check(t, b.Put(t.Context(), p.object.Key, bytes.NewReader(stored.Bytes())))
 
-			if got, _, err := readerOf(b, wire.ClusterID{}).readStanza(t.Context(), p); got != want || err != nil {
+			if got, _, err := NewReader(b, wire.ClusterID{}).readStanza(t.Context(), p); got != want || err != nil {
 				t.Errorf("the stanza has %+v, want %+v: %v", got, want, err)
 			}
 			section := w.Index.Sections[0]
@@ -63,7 +63,7 @@ func TestAnotherCommandOfAlmostTheSameTimeIsAFork(t *testing.T) {
 		c.configure(catalog.Backup{Recipients: []string{key.Recipient().String()}})
 		c.apply(g, put("k", "v", 0))
 		s := c.nodes[1]
-		index, revision := s.node.Store().Lookup(g).Latest()
+		index, revision := s.keyspaces.Store().Lookup(g).Latest()
 		ours := idOf(s.commandAt(g, index))
 		to, err := s.open(s.host.View().Backup())
 		check(t, err)
@@ -85,8 +85,8 @@ func TestAnotherCommandOfAlmostTheSameTimeIsAFork(t *testing.T) {
 				last := records.CommandID{Index: index, Term: ours.Term, Time: theirs}
 				return w.AddSmall(end, records.Ties{Last: last}, []byte("unread"))
 			}))
-			stored := &storedEnds{shipper: s, target: to, ctx: t.Context()}
-			if got := s.judgeLastEntry(unverifiedPiece{end, time.Now().UnixMilli()}, stored); got != want {
+			stored := &storedEnds{node: s.Node, target: to, ctx: t.Context()}
+			if got := s.forkCheck.verifier.judgeLastEntry(unverifiedPiece{end, time.Now().UnixMilli()}, stored); got != want {
 				t.Errorf("the verdict is %d, want %d", got, want)
 			}
 		}

@@ -33,6 +33,13 @@ var (
 
 // lastLooks has the looks that run, and those whose result nobody has taken.
 type lastLooks struct {
+	*Node
+	positions *Positions
+	gate      *Gate
+	registry  *Registry
+	audits    *audits
+	saver     *snapshotSaver
+
 	mu sync.Mutex
 	of map[lookID]*lastLook
 }
@@ -92,9 +99,9 @@ func (p *sharedPacks) current(ctx context.Context, list func() packListing) *pac
 
 // confirmStored returns nil if the location has all that a restore of the group's position needs.
 // It returns errLookPending if it cannot tell within shipNowTimeout.
-func (s *Shipper) confirmStored(ctx context.Context, at position) error {
-	looks, id := &s.deletions.looks, lookID{s.syncSeries(), at.Group, at.Index}
-	look := s.beginLook(id, at)
+func (l *lastLooks) confirmStored(ctx context.Context, at position) error {
+	id := lookID{l.positions.syncSeries(), at.Group, at.Index}
+	look := l.beginLook(id, at)
 	ctx, cancel := context.WithTimeout(ctx, shipNowTimeout)
 	defer cancel()
 	select {
@@ -103,40 +110,39 @@ func (s *Shipper) confirmStored(ctx context.Context, at position) error {
 		return errLookPending
 	}
 
-	looks.mu.Lock()
-	defer looks.mu.Unlock()
-	delete(looks.of, id)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.of, id)
 	return look.err
 }
 
 // beginLook returns the look id, and begins it if there is none.
-func (s *Shipper) beginLook(id lookID, at position) *lastLook {
-	looks := &s.deletions.looks
-	looks.mu.Lock()
-	defer looks.mu.Unlock()
-	maps.DeleteFunc(looks.of, func(_ lookID, look *lastLook) bool {
+func (l *lastLooks) beginLook(id lookID, at position) *lastLook {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	maps.DeleteFunc(l.of, func(_ lookID, look *lastLook) bool {
 		return !look.endedAt.IsZero() && time.Since(look.endedAt) > lookValidity
 	})
-	if look := looks.of[id]; look != nil {
+	if look := l.of[id]; look != nil {
 		return look
 	}
 
 	packs := newSharedPacks()
-	for otherID, other := range looks.of {
+	for otherID, other := range l.of {
 		if otherID.series == id.series && other.packs != nil {
 			packs = other.packs
 			break
 		}
 	}
 	look := &lastLook{done: make(chan struct{}), packs: packs}
-	if looks.of == nil {
-		looks.of = map[lookID]*lastLook{}
+	if l.of == nil {
+		l.of = map[lookID]*lastLook{}
 	}
-	looks.of[id] = look
-	s.tasks.Go(func() {
-		err := s.guard.Attempt(at.Group, panicLabel, func() error { return s.lookAt(id.series, at, packs) })
-		looks.mu.Lock()
-		defer looks.mu.Unlock()
+	l.of[id] = look
+	l.tasks.Go(func() {
+		err := l.guard.Attempt(at.Group, panicLabel, func() error { return l.lookAt(id.series, at, packs) })
+		l.mu.Lock()
+		defer l.mu.Unlock()
 		look.err, look.endedAt, look.packs = err, time.Now(), nil
 		close(look.done)
 	})
@@ -145,28 +151,28 @@ func (s *Shipper) beginLook(id lookID, at position) *lastLook {
 
 // lookAt compares the stored history of a group with its position. If something is missing, it has
 // that shipped again, and asks for an audit of the other groups.
-func (s *Shipper) lookAt(series uint64, at position, packs *sharedPacks) error {
-	ctx, cancel := context.WithTimeout(s.ctx, lookTimeout)
+func (l *lastLooks) lookAt(series uint64, at position, packs *sharedPacks) error {
+	ctx, cancel := context.WithTimeout(l.ctx, lookTimeout)
 	defer cancel()
-	t, err := s.open(s.host.View().Backup())
+	t, err := l.open(l.host.View().Backup())
 	if err != nil {
 		return err
 	}
 	defer t.close()
 
-	history, err := s.listStored(ctx, t, at, packs)
+	history, err := l.listStored(ctx, t, at, packs)
 	if err != nil {
 		return err
-	} else if s.syncSeries() != series {
+	} else if l.positions.syncSeries() != series {
 		return errLookPending // The backup has moved, so another look is needed.
 	}
 
-	result := history.compareWith(at, t)
+	result := compareWithPosition(history, at, t)
 	if at.Group == wire.MetadataGroup {
 		// A restore also needs the objects by which it finds the folder, and the catalogs on which
 		// the newest one builds.
-		_, registerErr := s.register(ctx, t.withCheck(s.checkMayWrite))
-		isIntact, err := s.jobs.catalogs.checkAnchors(ctx, t)
+		_, registerErr := l.registry.register(ctx, t.withCheck(l.gate.checkMayWrite))
+		isIntact, err := l.saver.catalogs.checkAnchors(ctx, t)
 		if err := errors.Join(registerErr, err); err != nil {
 			return err
 		}
@@ -175,31 +181,31 @@ func (s *Shipper) lookAt(series uint64, at position, packs *sharedPacks) error {
 	if result.isComplete() {
 		return nil
 	}
-	s.audits.setResult(result)
+	l.audits.setResult(result)
 	if at.Name != "" {
-		s.tracker.markPending(at.Group, time.Now().UnixMilli())
+		l.positions.markPending(at.Group, time.Now().UnixMilli())
 	}
-	s.broadcastAuditMessage(ctx, auditMessage{Series: series, Wanted: true})
+	l.audits.request(ctx, series)
 	return errMissingAtLocation
 }
 
 // listStored returns what the location has of the group of at. Of a group that is not a keyspace,
 // that is only its newest snapshot.
-func (s *Shipper) listStored(ctx context.Context, t *target, at position, packs *sharedPacks) (*keyspaceHistory, error) {
+func (l *lastLooks) listStored(ctx context.Context, t *target, at position, packs *sharedPacks) (*History, error) {
 	if at.Name == "" {
-		newest, found, err := readerOf(t.bucket, t.timelineID).newestSnapshot(ctx, at.Group)
+		newest, found, err := t.reader().newestSnapshot(ctx, at.Group)
 		if !found {
-			return &keyspaceHistory{}, err
+			return &History{}, err
 		}
-		return &keyspaceHistory{[]piece{newest}}, err
+		return &History{[]piece{newest}}, err
 	}
 
 	listed := packs.current(ctx, func() packListing {
 		// The listing also serves later looks, so it does not end with this one's time.
-		ctx, cancel := context.WithTimeout(s.ctx, lookTimeout)
+		ctx, cancel := context.WithTimeout(l.ctx, lookTimeout)
 		defer cancel()
-		r := readerOf(t.bucket, t.timelineID)
-		defer s.comparisons.share(r)()
+		r := t.reader()
+		defer l.indexes.share(r)()
 		objects, err := r.readPacks(ctx)
 		return packListing{reader: r, packs: objects, err: err}
 	})
@@ -208,9 +214,9 @@ func (s *Shipper) listStored(ctx context.Context, t *target, at position, packs 
 	}
 
 	// A reader is not safe for concurrent use, and the one that has listed may be closed by now.
-	r, history := readerOf(t.bucket, t.timelineID), &keyspaceHistory{}
+	r, history := t.reader(), &History{}
 	r.sortedUpTo, r.packs, r.unreadable = listed.reader.sortedUpTo, listed.reader.packs, listed.reader.unreadable
-	err := r.eachWithPacks(ctx, at.Name, wholeHistory, listed.packs, func(found *keyspaceHistory) error {
+	err := r.eachWithPacks(ctx, at.Name, wholeHistory, listed.packs, func(found *History) error {
 		if found.id().Group == at.Group {
 			history.pieces = append(history.pieces, found.pieces...)
 		}

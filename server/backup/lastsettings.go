@@ -26,13 +26,13 @@ import (
 // catalog that was saved at the location has them. Only a location that shows nothing goes by its
 // name.
 
-func (s *Shipper) handleShowLastSettings(ctx context.Context, q ops.BackupLocation) (ops.LastSettings, error) {
+func (c *configurer) handleShowLastSettings(ctx context.Context, q ops.BackupLocation) (ops.LastSettings, error) {
 	// Reading the settings brings the local catalog up to date.
-	if _, err := s.host.Admin().Settings(ctx); err != nil {
+	if _, err := c.host.Admin().Settings(ctx); err != nil {
 		return ops.LastSettings{}, err
 	}
-	view := s.host.View()
-	last, err := s.lastSettingsFor(ctx, view, q)
+	view := c.host.View()
+	last, err := c.lastSettingsFor(ctx, view, q)
 	latest, _ := lastRemembered(view, func(catalog.Backup) bool { return true })
 	inherited := carry.MissingBackup(view)
 	last.LatestWasEncrypted = latest.Encrypted || len(inherited.Recipients) > 0
@@ -44,11 +44,11 @@ func (s *Shipper) handleShowLastSettings(ctx context.Context, q ops.BackupLocati
 }
 
 // fillInOmitted returns b with the retention and the interval that it omits, if they were ever set.
-func (s *Shipper) fillInOmitted(ctx context.Context, b, was catalog.Backup) (catalog.Backup, error) {
+func (c *configurer) fillInOmitted(ctx context.Context, b, was catalog.Backup) (catalog.Backup, error) {
 	if b.KeepSeconds != 0 && b.EverySeconds != 0 {
 		return b, nil
 	}
-	last, err := s.handleShowLastSettings(ctx, ops.LocationOf(b))
+	last, err := c.handleShowLastSettings(ctx, ops.LocationOf(b))
 	if err != nil {
 		return b, err
 	}
@@ -56,7 +56,7 @@ func (s *Shipper) fillInOmitted(ctx context.Context, b, was catalog.Backup) (cat
 }
 
 // lastSettingsFor returns the last settings for the location that q names.
-func (s *Shipper) lastSettingsFor(ctx context.Context, view *catalog.View, q ops.BackupLocation) (ops.LastSettings, error) {
+func (c *configurer) lastSettingsFor(ctx context.Context, view *catalog.View, q ops.BackupLocation) (ops.LastSettings, error) {
 	byName, isRemembered := lastRemembered(view, func(b catalog.Backup) bool { return isAt(b, q.URL, q.Endpoint) })
 	if isAt(view.Backup(), q.URL, q.Endpoint) {
 		byName.IsPresent, byName.GoesOn = true, true
@@ -66,11 +66,11 @@ func (s *Shipper) lastSettingsFor(ctx context.Context, view *catalog.View, q ops
 	// The function may outlast readLocation, so it hands its result over through a channel.
 	found := make(chan ops.LastSettings, 1)
 	look := func(ctx context.Context, t *target, timelines map[wire.ClusterID]foundTimeline) error {
-		found <- cmp.Or(s.lastSettingsAt(ctx, t, timelines), byName)
+		found <- cmp.Or(c.lastSettingsAt(ctx, t, timelines), byName)
 		return nil
 	}
 	location := catalog.Backup{To: q.URL, Endpoint: q.Endpoint, Region: q.Region, Credentials: q.Credentials}
-	err := s.readLocation(ctx, location, reachTimeout, look)
+	err := c.readLocation(ctx, location, reachTimeout, look)
 	switch {
 	case err == nil:
 		return <-found, nil
@@ -87,16 +87,16 @@ func (s *Shipper) lastSettingsFor(ctx context.Context, view *catalog.View, q ops
 
 // lastSettingsAt returns the last settings for the location t, which has those timelines. They are
 // zero if none of those concerns this cluster.
-func (s *Shipper) lastSettingsAt(ctx context.Context, t *target, timelines map[wire.ClusterID]foundTimeline) ops.LastSettings {
-	timeline, goesOn := s.findOwnTimeline(ctx, timelines)
+func (c *configurer) lastSettingsAt(ctx context.Context, t *target, timelines map[wire.ClusterID]foundTimeline) ops.LastSettings {
+	timeline, goesOn := c.registry.findOwnTimeline(ctx, timelines)
 	if !goesOn {
-		timeline = s.lastNamesake(ctx, t, timelines)
+		timeline = c.lastNamesake(ctx, t, timelines)
 	}
 	if timeline.began == 0 {
 		return ops.LastSettings{}
 	}
 
-	view := s.host.View()
+	view := c.host.View()
 	wentThere := func(b catalog.Backup) bool { return slices.Contains(timeline.series, b.Series) }
 	last, _ := lastRemembered(view, wentThere)
 	saved := savedSettings(ctx, t.bucket, timeline.id)
@@ -133,11 +133,11 @@ func lastRemembered(view *catalog.View, matches func(catalog.Backup) bool) (_ op
 
 // lastNamesake returns the timeline with the latest series among those of this cluster's id or
 // name, or none. A cluster that is restored keeps only its name.
-func (s *Shipper) lastNamesake(ctx context.Context, t *target, timelines map[wire.ClusterID]foundTimeline) (last foundTimeline) {
-	name := s.host.View().Identity.ClusterName
+func (c *configurer) lastNamesake(ctx context.Context, t *target, timelines map[wire.ClusterID]foundTimeline) (last foundTimeline) {
+	name := c.host.View().Identity.ClusterName
 	for _, timeline := range timelines {
 		isLater := timeline.latest.Time > last.latest.Time
-		if isLater && (timeline.cluster == s.cluster() || timeline.name(ctx, t.bucket) == name) {
+		if isLater && (timeline.cluster == c.cluster() || timeline.name(ctx, t.bucket) == name) {
 			last = timeline
 		}
 	}
@@ -148,7 +148,7 @@ func (s *Shipper) lastNamesake(ctx context.Context, t *target, timelines map[wir
 // have no private key, so an encrypted catalog shows only that it is encrypted. One that is missing
 // or damaged leaves all unknown, and must not stop the command that would repair it.
 func savedSettings(ctx context.Context, b bucket.Bucket, timeline wire.ClusterID) ops.LastSettings {
-	r := readerOf(b, timeline)
+	r := NewReader(b, timeline)
 	newest, found, err := r.newestSnapshot(ctx, wire.MetadataGroup)
 	if err != nil || !found {
 		return ops.LastSettings{}

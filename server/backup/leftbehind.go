@@ -45,13 +45,13 @@ const leftBehindInterval = 3 * shipInterval
 // cannot be read.
 //
 // It reads the backup at the location named, or the cluster's own if that is zero.
-func (s *Shipper) Review(ctx context.Context, named ops.BackupLocation, name string) (review ops.BackupReview, _ error) {
-	view, reached, hadLeader := s.host.View(), s.host.Reached(), s.catalogHasLeader()
+func (h *RecoveryHandler) Review(ctx context.Context, named ops.BackupLocation, name string) (review ops.BackupReview, _ error) {
+	view, reached, hadLeader := h.host.View(), h.host.Reached(), h.catalogHasLeader()
 	// If the keyspace has lost its quorum, compare the backup with its surviving replicas.
 	var groups []survivors
 	id, exists := view.Keyspace(name)
 	if g, _ := view.FindGroup(id); exists && !hasMajority(g.Members.Voters, reached) {
-		groups = []survivors{{group: id, name: name, nodes: s.reachedMembers(&g)}}
+		groups = []survivors{{group: id, name: name, nodes: h.reachedMembers(&g)}}
 	} else if exists || (view.Recovery().Index == 0 && hadLeader) {
 		// Nothing is lost. Either the keyspace has its quorum, or group 0 has a leader and was
 		// never recovered (the Index of the last recovery is 0).
@@ -59,17 +59,17 @@ func (s *Shipper) Review(ctx context.Context, named ops.BackupLocation, name str
 	}
 
 	// c is the listing of the backup's lives. copies has the backup's copy of each group in groups.
-	c, copies, err := s.compare(ctx, named, groups)
+	c, copies, err := h.comparer.compare(ctx, named, groups)
 	if err != nil {
 		return review, err
 	}
 
 	review = c.review()
 	if name == "" {
-		if s.catalogHasLeader() && hadLeader {
+		if h.catalogHasLeader() && hadLeader {
 			// Remember which lives the review has reported, so that Settle need not list the backup
 			// again.
-			s.comparisons.setReviewed(view, review.Timelines())
+			h.setReviewed(view, review.Timelines())
 		}
 		return review, nil
 	}
@@ -95,15 +95,15 @@ func (c *comparison) review() ops.BackupReview {
 // the cluster may still be writing to those.
 //
 // It reads the backup at the location named, or the cluster's own if that is zero.
-func (s *Shipper) Settle(ctx context.Context, named ops.BackupLocation, timelines []string) error {
-	view := s.host.View()
+func (h *RecoveryHandler) Settle(ctx context.Context, named ops.BackupLocation, timelines []string) error {
+	view := h.host.View()
 	var err error
-	if !s.comparisons.wereReviewed(view, timelines) {
+	if !h.wereReviewed(view, timelines) {
 		var review ops.BackupReview
-		review, err = s.Review(ctx, named, "")
+		review, err = h.Review(ctx, named, "")
 		timelines = slices.DeleteFunc(review.Timelines(), func(timeline string) bool { return !slices.Contains(timelines, timeline) })
 	}
-	if err != nil || !s.catalogHasLeader() {
+	if err != nil || !h.catalogHasLeader() {
 		return &wire.Error{
 			Code:   wire.CodeConflict,
 			Cause:  err,
@@ -111,21 +111,21 @@ func (s *Shipper) Settle(ctx context.Context, named ops.BackupLocation, timeline
 		}
 	}
 
-	settings, elsewhere, err := s.locate(ctx, view.Backup(), named)
+	settings, elsewhere, err := h.comparer.locate(ctx, view.Backup(), named)
 	if err != nil {
 		return &wire.Error{Code: wire.CodeConflict, Detail: err.Error()}
 	}
-	t, err := s.open(settings)
+	t, err := h.open(settings)
 	if err != nil {
 		return err
 	}
 	defer t.close()
 
 	// The timelines of another running cluster are not this one's to settle.
-	if len(timelines) > 0 && errors.Is(s.awaitFolder(ctx, t), errOtherCluster) {
+	if len(timelines) > 0 && errors.Is(h.heartbeats.awaitFolder(ctx, t), errOtherCluster) {
 		return nil
 	}
-	checked := t.withCheck(s.checkHeartbeat).bucket
+	checked := t.withCheck(h.heartbeats.checkHeartbeat).bucket
 	for _, timeline := range timelines {
 		id, _ := records.ParseID(timeline)
 		err := checked.Put(ctx, records.SettledKey(id), strings.NewReader(formatTime(time.Now().UnixMilli())))
@@ -133,19 +133,23 @@ func (s *Shipper) Settle(ctx context.Context, named ops.BackupLocation, timeline
 		if err != nil && !elsewhere {
 			return &wire.Error{
 				Code:   wire.CodeConflict,
-				Detail: fmt.Sprintf("node %d cannot write to %s: %v", s.host.NodeID(), t.settings.To, err),
+				Detail: fmt.Sprintf("node %d cannot write to %s: %v", h.host.NodeID(), t.settings.To, err),
 			}
 		}
 	}
 	// Ask the coordinator for an audit. It then looks for the markers without delay, and ends its
 	// warning.
-	s.broadcastAuditMessage(ctx, auditMessage{Series: t.settings.Series, Wanted: true})
+	h.requestAudit(ctx, t.settings.Series)
 	return nil
 }
 
 // leftBehind is what the coordinator knows about the timelines that are not settled. review is the
 // latest review, or nil.
 type leftBehind struct {
+	*Node
+	gate     *Gate
+	recovery *RecoveryHandler
+
 	review atomic.Pointer[ops.BackupReview]
 	// reviewedFor says for which folder and which recovery the review was made, and checked is the
 	// time of the last look at the bucket. Only runMaintenance uses these two fields.
@@ -161,12 +165,11 @@ func (b *leftBehind) forget() {
 // watchLeftBehind keeps the coordinator's review up to date. Making a review lists the earlier
 // lives, which is expensive. Those lives do not change, so it makes a new review only after another
 // recovery, or when it finds that one of them has been settled.
-func (s *Shipper) watchLeftBehind(view *catalog.View) {
-	b := &s.leftBehind
+func (b *leftBehind) watchLeftBehind(view *catalog.View, isAuditWanted bool) {
 	previous := b.review.Load()
 	// Nothing is left behind if group 0 was never recovered, or if the backup is in its first
 	// timeline (Life is empty). Without a leader of group 0, the review has to wait.
-	if view.Recovery().Index == 0 || view.Backup().Timeline == "" || !s.catalogHasLeader() {
+	if view.Recovery().Index == 0 || view.Backup().Timeline == "" || !b.catalogHasLeader() {
 		return
 	}
 
@@ -175,21 +178,21 @@ func (s *Shipper) watchLeftBehind(view *catalog.View) {
 		return // The review has found nothing, so nothing can be settled.
 	}
 	// Look at the bucket once per interval, or sooner if an audit was asked for.
-	if time.Since(b.checked) < leftBehindInterval && !s.audits.wanted.Load() {
+	if time.Since(b.checked) < leftBehindInterval && !isAuditWanted {
 		return
 	}
 
 	b.checked = time.Now()
-	s.runWork(workLeftBehind, view.Backup(), func(ctx context.Context, t *target) error {
+	b.gate.runWork(workLeftBehind, view.Backup(), func(ctx context.Context, t *target) error {
 		if current {
 			// The review holds until one of its timelines has been settled.
-			settled, err := t.anySettled(ctx, previous.Timelines())
+			settled, err := anySettled(ctx, t, previous.Timelines())
 			if err != nil || !settled {
 				return err
 			}
 		}
 
-		review, err := s.Review(ctx, ops.BackupLocation{}, "")
+		review, err := b.recovery.Review(ctx, ops.BackupLocation{}, "")
 		if err == nil {
 			b.review.Store(&review)
 			b.reviewedFor = reconciliationOf(view)
@@ -199,7 +202,7 @@ func (s *Shipper) watchLeftBehind(view *catalog.View) {
 }
 
 // anySettled reports whether one of the timelines has the marker that Settle writes.
-func (t *target) anySettled(ctx context.Context, timelines []string) (bool, error) {
+func anySettled(ctx context.Context, t *target, timelines []string) (bool, error) {
 	for _, timeline := range timelines {
 		id, _ := records.ParseID(timeline)
 		_, settled, err := uncheckedForks(ctx, t.bucket, id, nil)

@@ -65,7 +65,7 @@ func (r *lifecycleReport) describe() (text phrase.Phrase, next phrase.Step, foun
 // harmfulRules returns the bucket's rules that harm the backup. It returns none if they cannot be
 // read. That is no error, because the right to read them is optional, and some servers do not
 // support rules.
-func (t *target) harmfulRules(ctx context.Context) []storage.Rule {
+func harmfulRules(ctx context.Context, t *target) []storage.Rule {
 	b, hasRules := withoutCheck(t.bucket).(storage.RuleReader)
 	if !hasRules {
 		return nil
@@ -111,7 +111,7 @@ func newArchiveSearch(ctx context.Context, b bucket.Bucket) (*archiveSearch, con
 
 // removeArchived removes the archived pieces from history. A piece is one stored part of a group's
 // history: either a whole object, or a section of a pack.
-func (a *archiveSearch) removeArchived(ctx context.Context, history *keyspaceHistory) error {
+func (a *archiveSearch) removeArchived(ctx context.Context, history *History) error {
 	// newest is the log index of the newest full copy of the state. The pieces that end at or after
 	// it are needed.
 	var newest wire.Index
@@ -167,7 +167,7 @@ func (a *archiveSearch) isArchived(ctx context.Context, key string, needed bool)
 		return archived, nil
 	}
 
-	_, err := fetch(ctx, a.bucket, key, 0, 1)
+	_, err := Fetch(ctx, a.bucket, key, 0, 1)
 	switch {
 	case errors.Is(err, bucket.ErrMissing): // It was deleted since the listing.
 		return false, nil

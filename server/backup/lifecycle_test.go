@@ -91,7 +91,7 @@ func TestAuditTellsTheTruthUnderLifecycleRules(t *testing.T) {
 				}
 				for name := range want {
 					g, _ := c.nodes[1].host.View().Keyspace(name)
-					whole := !c.nodes[1].keyspaceStatus(g).Whole.Before(struck.Truncate(time.Millisecond))
+					whole := !c.nodes[1].reporter.keyspaceStatus(g).Whole.Before(struck.Truncate(time.Millisecond))
 					if whole != restorable[name] || whole == strings.Contains(x.lost, name) {
 						t.Errorf("%s is called whole: %v, and could be restored: %v", name, whole, restorable[name])
 					}
@@ -173,7 +173,7 @@ func TestAnArchivedPackOutlastsTheRetention(t *testing.T) {
 
 		c.wait(2 * time.Second)
 		target.settings.KeepSeconds = 1
-		c.retry(func(ctx context.Context, s *Shipper) error { return s.sortPacks(ctx, target) })
+		c.retry(func(ctx context.Context, s *Shipper) error { return s.sorter.sortPacks(ctx, target) })
 		if left := packs(); !slices.Contains(left, archived[0]) {
 			t.Errorf("of the archived packs %v, sorting has left %v", archived, left)
 		}

@@ -30,7 +30,7 @@ func TestAFollowerIsRestoredToARevisionInsideOneCommand(t *testing.T) {
 		var snapshot bytes.Buffer
 		_, err := s.host.Admin().ExportKeyspace(ctx, "source", &snapshot)
 		check(t, err)
-		made, err := s.node.Lifecycle().ImportLinked(
+		made, err := s.keyspaces.Lifecycle().ImportLinked(
 			ctx,
 			"copy",
 			&snapshot,
@@ -50,7 +50,7 @@ func TestAFollowerIsRestoredToARevisionInsideOneCommand(t *testing.T) {
 			)
 			if revision%5 == 0 {
 				replica, _ := s.host.Replica(made.Group)
-				_, err := s.node.Replay(ctx, made.Group, replica.Term, e.Flush()...)
+				_, err := s.keyspaces.Replay(ctx, made.Group, replica.Term, e.Flush()...)
 				check(t, err)
 			}
 		}
@@ -136,7 +136,7 @@ func TestNamesOfOneHistoryAndOfTwo(t *testing.T) {
 		"the first history is longer":  {[]piece{base(1, 5), base(8, clock), changes(9, 12, 7)}, true},
 		"it falls below the jump":      {[]piece{base(1, 5), base(8, clock), changes(1, 9, 4)}, true},
 	} {
-		err := new(Reader).checkRevisions(t.Context(), &keyspaceHistory{x.pieces})
+		err := new(Reader).checkRevisions(t.Context(), &History{x.pieces})
 		if errors.Is(err, ErrMixed) != x.mixed {
 			t.Errorf("%s: %v", name, err)
 		}

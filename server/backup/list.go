@@ -17,7 +17,7 @@ func (r *Reader) List(ctx context.Context, name string) (spans []Span, _ error) 
 	a.names = []string{name}
 	var owners []nameOwner
 	spansOf := map[records.HistoryID][]Span{}
-	err = a.eachKeyspace(ctx, name, wholeHistory, func(history *keyspaceHistory) error {
+	err = a.eachKeyspace(ctx, name, wholeHistory, func(history *History) error {
 		own := history.spans()
 		if a.lostEnd(history) != nil {
 			own[len(own)-1].Lost = true

@@ -58,14 +58,14 @@ type listingJobs[T any] struct {
 // answered, the error is an *ops.StillListing, and the caller should call again.
 func (jobs *listingJobs[T]) await(
 	ctx context.Context,
-	s *Shipper,
+	n *Node,
 	b catalog.Backup,
 	question string,
 	work func(context.Context) (T, error),
 ) (none T, _ error) {
 	job := jobs.unpark(question)
 	if job == nil {
-		job = beginListingJob(s, work)
+		job = beginListingJob(n, work)
 	}
 
 	ctx, cancel := withTimeToAnswer(ctx)
@@ -87,18 +87,18 @@ func (jobs *listingJobs[T]) await(
 	// request to it is under way, and the client decides how long that may take.
 	if job.listed.Load() == 0 {
 		job.cancel()
-		return none, s.tooSlow(b)
+		return none, n.tooSlow(b)
 	}
 	jobs.park(question, job)
-	return none, &ops.StillListing{Node: s.host.NodeID(), Location: b.To, Objects: job.listed.Load()}
+	return none, &ops.StillListing{Node: n.host.NodeID(), Location: b.To, Objects: job.listed.Load()}
 }
 
-func beginListingJob[T any](s *Shipper, work func(context.Context) (T, error)) *listingJob[T] {
-	ctx, cancel := context.WithCancel(s.ctx)
+func beginListingJob[T any](n *Node, work func(context.Context) (T, error)) *listingJob[T] {
+	ctx, cancel := context.WithCancel(n.ctx)
 	job := &listingJob[T]{cancel: cancel, done: make(chan struct{})}
 	ctx = saved.WithProgress(ctx, func(objects uint64) { job.listed.Add(objects) })
 
-	s.tasks.Go(func() {
+	n.tasks.Go(func() {
 		defer close(job.done)
 		defer cancel()
 		job.answer, job.err = work(ctx)

@@ -162,7 +162,7 @@ func (a *account) inventoryEnds(ctx context.Context) (map[records.HistoryID]list
 		name = a.names[0]
 	}
 	ends := map[records.HistoryID]listedEnd{}
-	err = a.eachKeyspace(ctx, name, newestState, func(history *keyspaceHistory) error {
+	err = a.eachKeyspace(ctx, name, newestState, func(history *History) error {
 		ends[history.id()] = history.end()
 		return nil
 	})
@@ -171,7 +171,7 @@ func (a *account) inventoryEnds(ctx context.Context) (map[records.HistoryID]list
 
 // isHidden reports whether a restore would miss the last objects of a listed history, because the
 // inventory has it only up to end. It would not if a watermark or the saved catalog shows more.
-func (a *account) isHidden(history *keyspaceHistory, end listedEnd) bool {
+func (a *account) isHidden(history *History, end listedEnd) bool {
 	id := history.id()
 	if end.isZero() {
 		return history.hasData() && ownershipOf(a.newest.View, id) != presentOwner

@@ -24,7 +24,7 @@ func TestSnapshotRaisesTheMachineVersionOfAnOlderCatalog(t *testing.T) {
 		s := c.nodes[1]
 		check(t, s.host.WaitReady(ctx))
 		check(t, s.host.Admin().FinalizeUpgrade(ctx))
-		_, err := s.saveGroup(ctx, c.openTarget(), 1)
+		_, err := s.saver.saveGroup(ctx, c.openTarget(), 1)
 		check(t, err)
 		c.killAll()
 		// The cluster is lost before its catalog is saved again.

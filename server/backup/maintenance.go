@@ -28,16 +28,8 @@ import (
 )
 
 const (
-	// The backup lies in a bucket. Nodes upload packs. One node later sorts that data into a folder
-	// for each keyspace, and applies the retention, which deletes what is too old. runMaintenance
-	// has the details.
-	//
-	// sortInterval is how often packs are sorted. If it is long, a restore is slow, because it
-	// reads the index of every unsorted pack. If it is short, sorting makes many requests: one for
-	// each keyspace that has changed. retentionInterval is how often the retention is applied,
-	// which lists the whole bucket. Both intervals are shortened to a quarter of the retention
-	// period if that is less.
-	sortInterval      = 30 * time.Minute
+	// retentionInterval is how often the retention is applied, which lists the whole bucket. It is
+	// shortened to a quarter of the retention period if that is less.
 	retentionInterval = 6 * time.Hour
 	// Packs are sorted in batches, and each batch is downloaded into a temporary file, the spool.
 	// The spool is limited to maxSpoolBytes, to an eighth of the free disk space, and to
@@ -52,8 +44,6 @@ const (
 	maxUndelivered = 8
 	// putsAtOnce is the number of uploads that a batch runs concurrently.
 	putsAtOnce = 4
-	// maintenanceTimeout bounds one batch, and one run of the retention.
-	maintenanceTimeout = time.Hour
 	// A task that has failed is repeated after minRetryDelay, and the delay doubles with each
 	// failure. While the bucket throttles requests, the delay grows only to maxThrottledDelay. That
 	// limit is low because the operator's warning about the task ends only with a successful run.
@@ -94,6 +84,23 @@ func (c *periodicTask) finish(changeCount uint64, err error) {
 	*c = periodicTask{last: time.Now(), changeCount: changeCount, done: err == nil, retryDelay: delay}
 }
 
+// maintenance schedules the work that concerns the whole folder.
+type maintenance struct {
+	*Node
+	positions  *Positions
+	forks      *forkDetector
+	gate       *Gate
+	gone       *goneNodes
+	leftBehind *leftBehind
+	reconciler *Reconciler
+	audits     *audits
+	auditor    *auditor
+	retention  *retention
+	rewrites   *rewrites
+	saver      *snapshotSaver
+	sorter     *sorter
+}
+
 // runMaintenance keeps the backup in order while this node is the coordinator, the one node that
 // maintains the cluster's whole folder in the bucket. It has three tasks:
 //   - Sorting. Every few seconds, each node ships (uploads) a pack: one object with new sections of
@@ -108,51 +115,51 @@ func (c *periodicTask) finish(changeCount uint64, err error) {
 // task is repeated at an interval, but only if something was shipped since its last run. A new
 // coordinator runs each task once in any case, because it does not know what its predecessor has
 // left undone.
-func (s *Shipper) runMaintenance() {
+func (mt *maintenance) runMaintenance() {
 	var schedule maintenanceSchedule
 	started, overdueChecked := time.Now(), time.Now()
 	sealChecked := false
-	for syncutil.Sleep(s.ctx, shipInterval) == nil {
+	for syncutil.Sleep(mt.ctx, shipInterval) == nil {
 		// Read the wall clock, which dates the uploads, so that the retention learns of its steps.
-		inside.Admin(s.host).Clock().Now()
-		view := s.host.View()
+		inside.Admin(mt.host).Clock().Now()
+		view := mt.host.View()
 		// Any node sorts in place of a coordinator that has failed to do so for too long.
 		if time.Since(overdueChecked) >= sortInterval {
 			overdueChecked = time.Now()
-			s.sortIfOverdue(view.Backup())
+			mt.sortIfOverdue(view.Backup())
 		}
 		if !sealChecked && time.Since(started) >= sealCheckDelay {
 			sealChecked = true
-			s.checkSealAfterStart(view)
+			mt.auditor.checkSealAfterStart(view)
 		}
 		settings := view.Backup()
-		s.retryRewrites(settings)
-		if !s.isCoordinator() || settings.IsZero() || !settings.Equal(schedule.settings) {
+		mt.rewrites.retryRewrites(settings)
+		if !mt.isCoordinator() || settings.IsZero() || !settings.Equal(schedule.settings) {
 			// This node is not the coordinator, there is no backup, or the settings have changed.
 			schedule.restart(settings)
-			s.forgetMaintenanceResults()
+			mt.forgetMaintenanceResults()
 			continue
 		}
 
 		// Wait until the folder is known to hold this cluster's own history. It might hold a fork,
 		// which is a history that has diverged from this cluster's.
-		if !s.ownsFolder() {
+		if !mt.forks.ownsFolder() {
 			continue
 		}
 		// After a recovery from a lost quorum, the backup may have continued in a new folder. Keep
 		// track of the data that is left behind in the earlier one. Also, before any task changes
 		// the present folder, reconcile it: check that it agrees with the recovered catalog.
-		s.watchLeftBehind(view)
-		if !s.isReconciled(view) {
-			s.runWork(workAuditing, schedule.settings, func(ctx context.Context, t *target) error {
-				return s.reconcile(ctx, t, view)
+		mt.leftBehind.watchLeftBehind(view, mt.audits.wanted.Load())
+		if !mt.reconciler.isReconciled(view) {
+			mt.gate.runWork(workAuditing, schedule.settings, func(ctx context.Context, t *target) error {
+				return mt.reconciler.reconcile(ctx, t, view)
 			})
 			continue
 		}
 
-		s.watchGone(view)
-		if s.ownsFolder() {
-			s.runDueTasks(&schedule)
+		mt.watchGone(view)
+		if mt.forks.ownsFolder() {
+			mt.runDueTasks(&schedule)
 		}
 	}
 }
@@ -180,29 +187,29 @@ func (m *maintenanceSchedule) restart(settings catalog.Backup) {
 }
 
 // forgetMaintenanceResults forgets the errors and findings of earlier runs of the tasks.
-func (s *Shipper) forgetMaintenanceResults() {
-	s.workErrors.record(workMaintenance, nil)
-	s.workErrors.record(workAuditing, nil)
-	s.workErrors.record(workLeftBehind, nil)
-	s.workErrors.record(workGoneNodes, nil)
-	s.audits.setIncomplete(nil)
-	s.audits.setMixed(nil)
-	s.audits.lifecycle.Store(nil)
-	s.leftBehind.forget()
+func (mt *maintenance) forgetMaintenanceResults() {
+	mt.workErrors.record(workMaintenance, nil)
+	mt.workErrors.record(workAuditing, nil)
+	mt.workErrors.record(workLeftBehind, nil)
+	mt.workErrors.record(workGoneNodes, nil)
+	mt.audits.setIncomplete(nil)
+	mt.audits.setMixed(nil)
+	mt.audits.lifecycle.Store(nil)
+	mt.leftBehind.forget()
 }
 
 // runDueTasks runs the sorting, the retention and the audit in that order, each only if it is due.
-func (s *Shipper) runDueTasks(m *maintenanceSchedule) {
+func (mt *maintenance) runDueTasks(m *maintenanceSchedule) {
 	quarter := time.Duration(m.settings.KeepSeconds) * time.Second / 4
-	shipments := s.shipments.Load()
+	shipments := mt.positions.shipments.Load()
 	if m.sorting.due(min(sortInterval, quarter), shipments) {
-		sort := s.sortPacks
+		sort := mt.sorter.sortPacks
 		// A first attempt just sorts. Only a retry also tries to free space, in case a lack of
 		// space has caused the failure.
 		if m.sorting.retryDelay != 0 {
-			sort = s.sortOrFreeSpace
+			sort = mt.sorter.sortOrFreeSpace
 		}
-		m.sorting.finish(shipments, s.runMaintenanceWork(m.settings, sort))
+		m.sorting.finish(shipments, mt.runMaintenanceWork(m.settings, sort))
 	}
 	if !m.expiry.IsZero() && time.Now().After(m.expiry) {
 		m.retention.done = false
@@ -211,56 +218,65 @@ func (s *Shipper) runDueTasks(m *maintenanceSchedule) {
 	// The deletion of a keyspace makes the retention due too: it changes the catalog, and saving
 	// the catalog counts as a shipment.
 	interval := min(retentionInterval, quarter)
-	if m.sorting.done && s.mayApplyRetention() && m.retention.due(interval, shipments) {
-		err := s.runMaintenanceWork(m.settings, func(ctx context.Context, t *target) (err error) {
-			m.expiry, err = s.retain(ctx, t)
+	if m.sorting.done && mt.retention.mayApplyRetention() && m.retention.due(interval, shipments) {
+		err := mt.runMaintenanceWork(m.settings, func(ctx context.Context, t *target) (err error) {
+			m.expiry, err = mt.retention.retain(ctx, t)
 			return err
 		})
 		m.retention.finish(shipments, err)
 	}
-	s.auditIfDue(&m.audits, m.settings, interval)
+	mt.auditor.auditIfDue(&m.audits, m.settings, interval)
 }
 
 // runMaintenanceWork is runWork for sorting and the retention.
-func (s *Shipper) runMaintenanceWork(settings catalog.Backup, do func(context.Context, *target) error) error {
-	return s.runWork(workMaintenance, settings, do)
+func (mt *maintenance) runMaintenanceWork(settings catalog.Backup, do func(context.Context, *target) error) error {
+	return mt.gate.runWork(workMaintenance, settings, do)
 }
 
 // runWork opens the bucket and calls do. The context of do ends if the backup's settings change.
 // Its error, or a panic, is recorded under the name work for the node's status, unless the node is
 // closing or the settings have changed meanwhile.
-func (s *Shipper) runWork(work string, settings catalog.Backup, do func(context.Context, *target) error) error {
-	t, err := s.openChecked(settings)
+func (g *Gate) runWork(work string, settings catalog.Backup, do func(context.Context, *target) error) error {
+	t, err := g.openChecked(settings)
 	if err == nil {
 		defer t.close()
-		ctx, cancel := s.whileFollowed(s.ctx, settings)
+		ctx, cancel := g.whileFollowed(g.ctx, settings)
 		defer cancel()
-		err = s.guard.Do(guard.NoGroup, work, func() error { return do(ctx, t) })
+		err = g.guard.Do(guard.NoGroup, work, func() error { return do(ctx, t) })
 	}
-	if s.ctx.Err() == nil && s.host.View().Backup().Equal(settings) {
-		s.workErrors.record(work, err)
+	if g.ctx.Err() == nil && g.host.View().Backup().Equal(settings) {
+		g.workErrors.record(work, err)
 	}
 	return err
+}
+
+// sorter moves the sections of packs into the folders of their keyspaces.
+type sorter struct {
+	*Node
+	gone      *goneNodes
+	audits    *audits
+	retention *retention
+	rewrites  *rewrites
 }
 
 // sortOrFreeSpace is sortPacks for a bucket or a disk that may be full. Sorting needs space on
 // both, and the retention needs none. So after a failure it runs the retention first, and then
 // sorts the oldest packs one at a time, which needs the least space. That takes many more
 // requests, so it is no remedy for throttling.
-func (s *Shipper) sortOrFreeSpace(ctx context.Context, t *target) error {
+func (s *sorter) sortOrFreeSpace(ctx context.Context, t *target) error {
 	err := s.sortPacks(ctx, t)
 	if err == nil || errors.Is(err, storage.ErrThrottled) || errors.Is(err, errGoneNodeWrites) {
 		return err
 	}
 	var retentionErr error
-	if s.mayApplyRetention() {
-		_, retentionErr = s.retain(ctx, t)
+	if s.retention.mayApplyRetention() {
+		_, retentionErr = s.retention.retain(ctx, t)
 	}
-	now, _ := s.readClocks(ctx, t)
+	now, _ := s.retention.readClocks(ctx, t)
 	packs, err := s.listPacksToSort(ctx, t)
 	for i := 0; i < maxPacksSortedSingly && len(packs) > 0 && err == nil; i++ {
 		// A batch with the limit 0 takes only one pack.
-		packs, err = (&batch{now: now.slowest, log: s.log.Warn}).sort(ctx, t, s.dir, packs)
+		packs, err = (&batch{now: now.slowest, log: s.log.Warn, reportDamage: s.audits.reportDamage}).sort(ctx, t, s.dir, packs)
 	}
 	if err == nil {
 		err = s.sortPacks(ctx, t)
@@ -271,12 +287,12 @@ func (s *Shipper) sortOrFreeSpace(ctx context.Context, t *target) error {
 // sortPacks moves the sections of all packs into the folders of their keyspaces. A pack is deleted
 // only when all its sections are in their folders. So a crash, or a second node that sorts too,
 // leaves duplicate sections at worst.
-func (s *Shipper) sortPacks(ctx context.Context, t *target) error {
+func (s *sorter) sortPacks(ctx context.Context, t *target) error {
 	packs, err := s.listPacksToSort(ctx, t)
 	for len(packs) > 0 && err == nil {
-		now, _ := s.readClocks(ctx, t) // The retention reports clocks that differ.
+		now, _ := s.retention.readClocks(ctx, t) // The retention reports clocks that differ.
 		free, _ := fileutil.FreeSpace(s.dir)
-		b := &batch{limit: min(maxSpoolBytes, free/8), now: now.slowest, log: s.log.Warn}
+		b := &batch{limit: min(maxSpoolBytes, free/8), now: now.slowest, log: s.log.Warn, reportDamage: s.audits.reportDamage}
 		packs, err = b.sort(ctx, t, s.dir, packs)
 	}
 	if err != nil {
@@ -288,25 +304,25 @@ func (s *Shipper) sortPacks(ctx context.Context, t *target) error {
 	// and the next audit replaces it.
 	sealed, err := t.mergeInventory(ctx)
 	if err == nil || errors.Is(err, errInventoryUnusable) {
-		s.noteSeal(sealed)
+		s.audits.noteSeal(sealed)
 	}
 	if err != nil && ctx.Err() == nil {
 		s.log.Warn("the inventory of the backup cannot be merged", "error", err)
 	}
 	// Nor does it harm if the floor stays where it is. Readers then pass more deleted packs.
-	s.rewrite(ctx, t, workSortedUpTo, func(ctx context.Context, t *target) error {
+	s.rewrites.rewrite(ctx, t, workSortedUpTo, func(ctx context.Context, t *target) error {
 		return t.raiseSortedUpTo(ctx, s.host.View())
 	})
 	return nil
 }
 
 // listPacksToSort returns all packs, unless one is from a node that had been given up.
-func (s *Shipper) listPacksToSort(ctx context.Context, t *target) ([]bucket.Object, error) {
+func (s *sorter) listPacksToSort(ctx context.Context, t *target) ([]bucket.Object, error) {
 	packs, err := listPacks(ctx, retryingBucket{t.bucket}, t.timelineID)
 	if err != nil {
 		return nil, err
 	}
-	return packs, s.checkPacksOfGone(ctx, t, packs)
+	return packs, s.gone.checkPacksOfGone(ctx, t, packs)
 }
 
 // listPacks returns all packs of a timeline.
@@ -343,14 +359,15 @@ func listPacksFrom(
 // toDelete has the keys of the packs to delete at the end. now is the time by which a damaged pack
 // expires.
 type batch struct {
-	now      time.Time
-	limit    int64
-	log      func(string, ...any)
-	spool    *os.File
-	size     int64
-	count    int
-	sections map[flotilla.GroupID][]records.LocatedSection
-	toDelete []string
+	now          time.Time
+	limit        int64
+	log          func(string, ...any)
+	reportDamage func(pieceID)
+	spool        *os.File
+	size         int64
+	count        int
+	sections     map[flotilla.GroupID][]records.LocatedSection
+	toDelete     []string
 	// damaged are the sections that fail their checksums. Each is uploaded as an object of its own,
 	// so that it cannot replace an intact copy, and a restore can report which data is damaged.
 	damaged []records.LocatedSection
@@ -453,7 +470,7 @@ func (b *batch) addPack(ctx context.Context, t *target, o bucket.Object) error {
 	}
 
 	for _, s := range bad {
-		t.reportDamage(pieceID{o.Key, s.Offset})
+		b.reportDamage(pieceID{o.Key, s.Offset})
 	}
 	createdAt, _ := records.PackTime(o.Key)
 	pastRetention := b.now.Sub(time.UnixMilli(createdAt)) > t.keep()

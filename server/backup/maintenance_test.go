@@ -50,7 +50,7 @@ func TestMixedHistoriesAreStillRefusedAfterASorting(t *testing.T) {
 		}
 
 		r := c.reader()
-		histories, err := r.histories(t.Context(), "a")
+		histories, err := historiesNamed(t.Context(), r, "a")
 		check(t, err)
 		changes := histories[0].ofKind(records.KindChanges)
 		e := changes[len(changes)-1].Extent

@@ -55,7 +55,7 @@ func TestStoppedBackupForgetsItsErrors(t *testing.T) {
 		c.apply(g, put("k", "1", 0))
 		c.wait(3 * shipInterval)
 		failing := c.nodes[1].workErrors.any()
-		check(t, c.nodes[1].ForceStop(t.Context()))
+		check(t, c.nodes[1].stopper.ForceStop(t.Context()))
 		c.wait(3 * shipInterval)
 		if !failing || c.nodes[1].workErrors.any() {
 			t.Errorf("failing before the stop: %v, and after it: %v", failing, c.findings())

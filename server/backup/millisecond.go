@@ -50,7 +50,7 @@ func (s *State) noteMillisecond() error {
 
 // checkMillisecond sets s.inexact if at must be exact, and is not. s is the result of replaying c
 // up to that time.
-func (r *Reader) checkMillisecond(ctx context.Context, history *keyspaceHistory, c chain, s *State, at time.Time) error {
+func (r *Reader) checkMillisecond(ctx context.Context, history *History, c chain, s *State, at time.Time) error {
 	if !r.mustBeExact(at) {
 		return nil
 	}

@@ -40,8 +40,15 @@ const (
 	maxRelistPause = time.Hour
 )
 
-// missingWritesWatch is what the leader of group 0 knows of the lacking writes.
-type missingWritesWatch struct {
+// MissingWrites is what the leader of group 0 knows of the lacking writes.
+type MissingWrites struct {
+	*Node
+	forks      *forkDetector
+	gate       *Gate
+	leftBehind *leftBehind
+	reconciler *Reconciler
+	search     *lossSearch
+
 	// shown is the record for readers, or nil. A record never changes once it is stored here.
 	// shownFor is the backupLocation to which it belongs.
 	shown    atomic.Pointer[missingWritesRecord]
@@ -60,7 +67,7 @@ type missingWritesWatch struct {
 	loadedAt, listedAt time.Time
 }
 
-func (w *missingWritesWatch) lock(ctx context.Context) (unlock func(), _ error) {
+func (w *MissingWrites) lock(ctx context.Context) (unlock func(), _ error) {
 	select {
 	case w.turn <- struct{}{}:
 		return func() { <-w.turn }, nil
@@ -70,11 +77,11 @@ func (w *missingWritesWatch) lock(ctx context.Context) (unlock func(), _ error) 
 }
 
 // isCurrentFor reports whether the record is that of the folder which settings name.
-func (w *missingWritesWatch) isCurrentFor(settings catalog.Backup) bool {
+func (w *MissingWrites) isCurrentFor(settings catalog.Backup) bool {
 	return w.isCurrent && backupLocationOf(w.settings) == backupLocationOf(settings)
 }
 
-func (w *missingWritesWatch) isRelistDue() bool {
+func (w *MissingWrites) isRelistDue() bool {
 	return len(w.record.Entries) > 0 && time.Since(w.listedAt) >= pauseAfter(time.Since(w.loadedAt))
 }
 
@@ -85,48 +92,48 @@ func pauseAfter(watched time.Duration) time.Duration {
 
 // watchMissingWrites reviews the earlier timelines while this node leads group 0. It is no part of
 // runMaintenance, where a long sorting would hold it up.
-func (s *Shipper) watchMissingWrites() {
-	for syncutil.Sleep(s.ctx, shipInterval) == nil {
-		unlock, err := s.missingWrites.lock(s.ctx)
+func (w *MissingWrites) watchMissingWrites() {
+	for syncutil.Sleep(w.ctx, shipInterval) == nil {
+		unlock, err := w.lock(w.ctx)
 		if err != nil {
 			return
 		}
 		func() {
 			defer unlock()
-			s.reviewMissingWritesIfDue()
+			w.reviewMissingWritesIfDue()
 		}()
 	}
 }
 
 // reviewMissingWritesIfDue is one step of watchMissingWrites. The caller holds the lock.
-func (s *Shipper) reviewMissingWritesIfDue() {
-	w, settings := &s.missingWrites, s.host.View().Backup()
-	if !s.leads(wire.MetadataGroup) || settings.IsZero() {
+func (w *MissingWrites) reviewMissingWritesIfDue() {
+	settings := w.host.View().Backup()
+	if !w.leads(wire.MetadataGroup) || settings.IsZero() {
 		w.isCurrent = false
 		w.shown.Store(nil)
 		if !settings.IsZero() {
 			w.record = missingWritesRecord{} // The leader may change it, so do not keep it.
 		}
-		s.workErrors.record(workMissingWrites, nil)
+		w.workErrors.record(workMissingWrites, nil)
 		return
 	}
-	hasWork := w.record.hasUndecided() || w.isRelistDue() || !slices.Equal(w.record.Kept, s.keptAfter(w.record.Kept))
+	hasWork := w.record.hasUndecided() || w.isRelistDue() || !slices.Equal(w.record.Kept, w.keptAfter(w.record.Kept))
 	if w.isCurrentFor(settings) && !hasWork {
 		w.settings = settings // The series may have changed.
-		s.workErrors.record(workMissingWrites, nil)
+		w.workErrors.record(workMissingWrites, nil)
 		return
 	}
 
-	ctx, cancel := s.whileFollowed(s.ctx, settings)
+	ctx, cancel := w.whileFollowed(w.ctx, settings)
 	defer cancel()
-	s.runReview(ctx, settings, nil)
+	w.runReview(ctx, settings, nil)
 }
 
 // runReview is reviewMissingWrites for the background, whose errors status shows.
-func (s *Shipper) runReview(ctx context.Context, settings catalog.Backup, edit missingWritesEdit) {
-	err := s.guard.Do(guard.NoGroup, workMissingWrites, func() error { return s.reviewMissingWrites(ctx, settings, edit) })
-	if s.ctx.Err() == nil && s.host.View().Backup().Equal(settings) {
-		s.workErrors.record(workMissingWrites, err)
+func (w *MissingWrites) runReview(ctx context.Context, settings catalog.Backup, edit missingWritesEdit) {
+	err := w.guard.Do(guard.NoGroup, workMissingWrites, func() error { return w.reviewMissingWrites(ctx, settings, edit) })
+	if w.ctx.Err() == nil && w.host.View().Backup().Equal(settings) {
+		w.workErrors.record(workMissingWrites, err)
 	}
 }
 
@@ -135,34 +142,33 @@ type missingWritesEdit func(*missingWritesRecord) (mustBeStored bool)
 
 // reviewMissingWrites brings the record up to date, and stores it if it has changed. edit, unless
 // it is nil, may change it before that. The caller holds the lock.
-func (s *Shipper) reviewMissingWrites(ctx context.Context, settings catalog.Backup, edit missingWritesEdit) error {
-	t, err := s.openChecked(settings)
+func (w *MissingWrites) reviewMissingWrites(ctx context.Context, settings catalog.Backup, edit missingWritesEdit) error {
+	t, err := w.gate.openChecked(settings)
 	if err != nil {
 		return err
 	}
 	defer t.close()
 
-	w := &s.missingWrites
 	stored, next := w.record, w.record.clone()
 	wasCurrent := w.isCurrentFor(settings)
 	if !wasCurrent {
-		stored, next, err = s.loadMissingWrites(ctx, t)
+		stored, next, err = w.search.loadMissingWrites(ctx, t)
 		if err != nil {
 			return err
 		}
 		next.carry(w.record, w.settings, settings)
 	} else if w.isRelistDue() && edit == nil {
 		w.listedAt = time.Now()
-		if err := s.dropVanished(ctx, t, &next); err != nil {
+		if err := w.search.dropVanished(ctx, t, &next); err != nil {
 			return err
 		}
 	}
-	if err := s.judgeUndecided(ctx, t, &next); err != nil {
+	if err := w.search.judgeUndecided(ctx, t, &next); err != nil {
 		return err
 	}
 	mustBeStored := edit != nil && edit(&next)
-	next.Kept = s.keptAfter(next.Kept)
-	next.dropOutdated(s.host.View())
+	next.Kept = w.keptAfter(next.Kept)
+	next.dropOutdated(w.host.View())
 
 	if !next.equal(stored) {
 		err = next.store(ctx, t)
@@ -182,9 +188,15 @@ func (s *Shipper) reviewMissingWrites(ctx context.Context, settings catalog.Back
 	return nil
 }
 
+// lossSearch finds the writes in earlier timelines that the cluster has lost. It keeps no results.
+type lossSearch struct {
+	*Node
+	registry *Registry
+}
+
 // loadMissingWrites returns the record that the present timeline has stored, and that record with
 // the entries of each earlier timeline that it does not cover yet.
-func (s *Shipper) loadMissingWrites(ctx context.Context, t *target) (stored, next missingWritesRecord, _ error) {
+func (s *lossSearch) loadMissingWrites(ctx context.Context, t *target) (stored, next missingWritesRecord, _ error) {
 	found, err := findTimelines(ctx, t.bucket)
 	if err != nil {
 		return stored, next, err
@@ -197,13 +209,13 @@ func (s *Shipper) loadMissingWrites(ctx context.Context, t *target) (stored, nex
 	own := found[t.timelineID]
 	if own.began == 0 {
 		// The timeline is not announced yet, or the announcement is lost.
-		own = foundTimeline{id: t.timelineID, cluster: s.cluster(), began: s.timeForSeries(ctx, t, found)}
+		own = foundTimeline{id: t.timelineID, cluster: s.cluster(), began: s.registry.timeForSeries(ctx, t, found)}
 	}
 	if len(found) == 0 && t.settings.Timeline != "" {
 		return stored, next, fmt.Errorf("%s has nothing of this cluster", t.settings.To)
 	}
 	since := time.Now().Add(-max(t.keep(), DefaultKeep)).UnixMilli()
-	timelines, err := lineage(ctx, retryingBucket{t.bucket}, found, own, s.host.View().Identity.ClusterName, since)
+	timelines, err := FindLineage(ctx, retryingBucket{t.bucket}, found, own, s.host.View().Identity.ClusterName, since)
 	if err != nil {
 		return stored, next, err
 	}
@@ -246,7 +258,7 @@ func (s *Shipper) loadMissingWrites(ctx context.Context, t *target) (stored, nex
 
 // inheritMissingWrites returns the record of the newest among the earlier timelines that has one.
 // It leaves out the writes that the cluster has got back, as when the right disks have returned.
-func (s *Shipper) inheritMissingWrites(ctx context.Context, t *target, earlier []wire.ClusterID) (missingWritesRecord, error) {
+func (s *lossSearch) inheritMissingWrites(ctx context.Context, t *target, earlier []wire.ClusterID) (missingWritesRecord, error) {
 	for _, id := range earlier {
 		record, exists, err := readMissingWritesRecord(ctx, t.bucket, id)
 		if err != nil {

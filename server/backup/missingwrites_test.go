@@ -47,7 +47,7 @@ func (c *cluster) expectMissingWrites(want ...string) []ops.MissingWrites {
 func (c *cluster) callMissingWrites(q missingWritesCall) (list []ops.MissingWrites) {
 	c.t.Helper()
 	c.retry(func(ctx context.Context, s *Shipper) error {
-		reply, err := s.callMissingWrites(ctx, q)
+		reply, err := s.missingWrites.callMissingWrites(ctx, q)
 		list = reply.Keyspaces
 		return err
 	})

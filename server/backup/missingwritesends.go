@@ -16,10 +16,10 @@ import (
 
 // keyspaceEnds returns the end of each keyspace in a timeline, by name and then oldest first.
 // isWhole is false if some pack could not be read.
-func (s *Shipper) keyspaceEnds(ctx context.Context, r *Reader) (ends map[string][]groupEnd, isWhole bool, _ error) {
-	defer s.comparisons.share(r)()
+func (s *lossSearch) keyspaceEnds(ctx context.Context, r *Reader) (ends map[string][]groupEnd, isWhole bool, _ error) {
+	defer s.indexes.share(r)()
 	ends = map[string][]groupEnd{}
-	err := r.eachKeyspace(ctx, "", newestState, func(history *keyspaceHistory) error {
+	err := r.eachKeyspace(ctx, "", newestState, func(history *History) error {
 		end := history.findEnd()
 		end.owner = nameOwnerOf(nil, history)
 		ends[end.last.Name] = append(ends[end.last.Name], end)
@@ -59,7 +59,7 @@ func endOfEntry(ends map[string][]groupEnd, e records.MissingWritesEntry) groupE
 
 // listEnds returns an undecided entry for each group that was written to in a timeline, and was
 // still wanted at its end.
-func (s *Shipper) listEnds(ctx context.Context, t *target, timeline foundTimeline) (entries []records.MissingWritesEntry, _ error) {
+func (s *lossSearch) listEnds(ctx context.Context, t *target, timeline foundTimeline) (entries []records.MissingWritesEntry, _ error) {
 	common, err := s.describeTimeline(ctx, t, timeline)
 	if err != nil {
 		return nil, err
@@ -68,7 +68,7 @@ func (s *Shipper) listEnds(ctx context.Context, t *target, timeline foundTimelin
 		entries = append(entries, common)
 	}
 
-	r := readerOf(t.bucket, timeline.id)
+	r := NewReader(t.bucket, timeline.id)
 	ends, _, err := s.keyspaceEnds(ctx, r)
 	if err != nil {
 		return nil, err
@@ -83,7 +83,7 @@ func (s *Shipper) listEnds(ctx context.Context, t *target, timeline foundTimelin
 		}
 	}
 
-	err = r.eachSnapshotHistory(ctx, records.GroupsFolder(timeline.id), newestState, func(history *keyspaceHistory) error {
+	err = r.eachSnapshotHistory(ctx, records.GroupsFolder(timeline.id), newestState, func(history *History) error {
 		end := history.findEnd()
 		if end.deleted || end.last.Group == wire.MetadataGroup {
 			return nil
@@ -100,7 +100,7 @@ func (s *Shipper) listEnds(ctx context.Context, t *target, timeline foundTimelin
 }
 
 // describeTimeline returns an undecided entry with the fields that all entries of a timeline share.
-func (s *Shipper) describeTimeline(ctx context.Context, t *target, timeline foundTimeline) (records.MissingWritesEntry, error) {
+func (s *lossSearch) describeTimeline(ctx context.Context, t *target, timeline foundTimeline) (records.MissingWritesEntry, error) {
 	view := s.host.View()
 	leftAfterRevert, err := wasLeftAfterRevert(ctx, t.bucket, timeline.id)
 	if err != nil {
@@ -124,10 +124,10 @@ func (s *Shipper) describeTimeline(ctx context.Context, t *target, timeline foun
 // keptAfter brings missingWritesRecord.Kept up to date. A keyspace leaves it only by a deletion
 // that is surely of this timeline. Reverted disks merely lack it, and a recovery may be about to
 // leave the timeline.
-func (s *Shipper) keptAfter(was []wire.GroupID) []wire.GroupID {
-	view := s.host.View()
+func (w *MissingWrites) keptAfter(was []wire.GroupID) []wire.GroupID {
+	view := w.host.View()
 	kept := slices.DeleteFunc(slices.Clone(was), func(id wire.GroupID) bool {
-		return isDeleted(view, id) && s.isReconciled(view) && s.knownHistory().Fork == ""
+		return isDeleted(view, id) && w.reconciler.isReconciled(view) && w.forks.knownHistory().Fork == ""
 	})
 	for g := range view.Live() {
 		if g.IsKept() && g.Stage().HasLostName() && !slices.Contains(kept, g.ID) {
@@ -164,7 +164,7 @@ func wantedEnds(
 }
 
 // dropVanished removes the entries whose data is no longer in the bucket.
-func (s *Shipper) dropVanished(ctx context.Context, t *target, record *missingWritesRecord) error {
+func (s *lossSearch) dropVanished(ctx context.Context, t *target, record *missingWritesRecord) error {
 	// A mount point without its volume would look as if everything had vanished.
 	if _, exists, err := readMissingWritesRecord(ctx, t.bucket, t.timelineID); err != nil || !exists {
 		return err
@@ -176,7 +176,7 @@ func (s *Shipper) dropVanished(ctx context.Context, t *target, record *missingWr
 		}
 		ends, isWhole := map[string][]groupEnd{}, true
 		if has {
-			ends, isWhole, err = s.keyspaceEnds(ctx, readerOf(t.bucket, timeline))
+			ends, isWhole, err = s.keyspaceEnds(ctx, NewReader(t.bucket, timeline))
 			if err != nil {
 				return err
 			}

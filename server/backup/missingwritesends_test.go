@@ -87,7 +87,7 @@ func TestANewClusterIsToldOfKeyspacesThatItHasRestoredFromOlderStates(t *testing
 		for name, state := range saved {
 			g := c.create(name)
 			c.putAndShip(g, "old")
-			check(t, c.nodes[1].node.Store().Lookup(g).WriteState(state))
+			check(t, c.nodes[1].keyspaces.Store().Lookup(g).WriteState(state))
 			if name == "stale" {
 				c.putAndShip(g, "lost")
 			}

@@ -62,7 +62,7 @@ type lossJudge struct {
 }
 
 // judgeUndecided judges the undecided entries of record, and removes those that show no loss.
-func (s *Shipper) judgeUndecided(ctx context.Context, t *target, record *missingWritesRecord) error {
+func (s *lossSearch) judgeUndecided(ctx context.Context, t *target, record *missingWritesRecord) error {
 	// The catalog must know every keyspace that the cluster itself has shipped to an earlier
 	// timeline.
 	if !record.hasUndecided() || !s.confirmCatalog(ctx) {
@@ -92,7 +92,7 @@ func (s *Shipper) judgeUndecided(ctx context.Context, t *target, record *missing
 	var presentEnds map[string][]groupEnd
 	j.isInPresentTimeline = func(e records.MissingWritesEntry) bool {
 		if presentEnds == nil {
-			presentEnds, _, err = s.keyspaceEnds(ctx, readerOf(t.bucket, t.timelineID))
+			presentEnds, _, err = s.keyspaceEnds(ctx, t.reader())
 		}
 		return e.Timeline != t.timelineID && endOfEntry(presentEnds, e).last.Group != 0
 	}
@@ -121,10 +121,10 @@ func (s *Shipper) judgeUndecided(ctx context.Context, t *target, record *missing
 	return ctx.Err()
 }
 
-func (s *Shipper) openEarlierTimelines(ctx context.Context, t *target, ids []wire.ClusterID) (map[wire.ClusterID]*earlierTimeline, error) {
+func (s *lossSearch) openEarlierTimelines(ctx context.Context, t *target, ids []wire.ClusterID) (map[wire.ClusterID]*earlierTimeline, error) {
 	timelines := map[wire.ClusterID]*earlierTimeline{}
 	for _, id := range ids {
-		timeline := &earlierTimeline{reader: readerOf(t.bucket, id), isRecoveredFrom: records.DescendsFrom(t.timelineID, id)}
+		timeline := &earlierTimeline{reader: NewReader(t.bucket, id), isRecoveredFrom: records.DescendsFrom(t.timelineID, id)}
 		var err error
 		timeline.forks, timeline.isSettled, err = uncheckedForks(ctx, t.bucket, id, s.host.View().Recovery().Forks)
 		if err != nil {

@@ -56,7 +56,7 @@ func (e leaderEntry) beforeLeap(saved flotilla.Index) leaderEntry {
 	return e
 }
 
-func (s *Shipper) serveLeaders(_ context.Context, _ flotilla.NodeID, q leaderEntries) (reply leaderEntries, _ error) {
+func (s *logService) serveLeaders(_ context.Context, _ flotilla.NodeID, q leaderEntries) (reply leaderEntries, _ error) {
 	reached := s.host.Reached()
 	for _, e := range q.Of {
 		g := s.host.Group(e.Group)
@@ -69,7 +69,7 @@ func (s *Shipper) serveLeaders(_ context.Context, _ flotilla.NodeID, q leaderEnt
 		if !e.Beyond && r.Applied < e.Index {
 			continue // A new leader has yet to commit the entry.
 		}
-		if machine := s.node.Store().Lookup(e.Group); machine != nil {
+		if machine := s.keyspaces.Store().Lookup(e.Group); machine != nil {
 			_, e.Revision = machine.Latest()
 		} else if s.host.View().NameOf(e.Group) != "" {
 			continue
@@ -80,7 +80,7 @@ func (s *Shipper) serveLeaders(_ context.Context, _ flotilla.NodeID, q leaderEnt
 		if err != nil && !e.Compacted {
 			continue
 		}
-		e.Precedes = e.Compacted && !s.hasCompacted(position{Group: e.Group, Index: e.Index + maxElections})
+		e.Precedes = e.Compacted && !s.hasCompacted(e.Group, e.Index+maxElections)
 		e.Hash, e.Command = records.ParentHashOf(lastOf(commands)), idOf(lastOf(commands))
 		reply.Of = append(reply.Of, e)
 	}
@@ -101,7 +101,7 @@ func timeIn(command []byte) int64 {
 
 // askLeaders returns the answers to the questions that a leader has answered. Each is stored under
 // its question.
-func (s *Shipper) askLeaders(ctx context.Context, questions []leaderEntry) map[leaderEntry]leaderEntry {
+func (s *lossSearch) askLeaders(ctx context.Context, questions []leaderEntry) map[leaderEntry]leaderEntry {
 	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
 	defer cancel()
 	answers := map[leaderEntry]leaderEntry{}
@@ -117,7 +117,7 @@ func (s *Shipper) askLeaders(ctx context.Context, questions []leaderEntry) map[l
 
 // hasKeyOfRevision reports whether a key of the keyspace g was last written at revision. A restore
 // leaves the keys their revisions, so such a key shows that it has gone at least that far.
-func (s *Shipper) hasKeyOfRevision(ctx context.Context, g flotilla.GroupID, revision int64) (bool, error) {
+func (s *lossSearch) hasKeyOfRevision(ctx context.Context, g flotilla.GroupID, revision int64) (bool, error) {
 	query := mvccwire.AppendBytes([]byte{byte(mvccwire.OpRange)}, etcdfield.RangeRequestKey, []byte{0})
 	query = mvccwire.AppendBytes(query, etcdfield.RangeRequestRangeEnd, []byte{0})
 	query = mvccwire.AppendInt(query, etcdfield.RangeRequestLimit, 1)

@@ -181,7 +181,7 @@ func fetchEarlier(ctx context.Context, b bucket.Bucket, o bucket.Object) ([]byte
 	if o.Size <= sha256.Size || o.Size > records.MaxMissingWritesBytes {
 		return nil, nil
 	}
-	object, err := fetch(ctx, b, o.Key, 0, o.Size)
+	object, err := Fetch(ctx, b, o.Key, 0, o.Size)
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", o.Key, err)
 	}

@@ -31,41 +31,41 @@ type missingWritesCall struct {
 	Settles   bool
 }
 
-func (s *Shipper) handleShowMissingWrites(ctx context.Context, q ops.MissingWritesRequest) (ops.MissingWritesList, error) {
-	return s.callMissingWrites(ctx, missingWritesCall{Selection: q})
+func (w *MissingWrites) handleShowMissingWrites(ctx context.Context, q ops.MissingWritesRequest) (ops.MissingWritesList, error) {
+	return w.callMissingWrites(ctx, missingWritesCall{Selection: q})
 }
 
-func (s *Shipper) handleSettleMissingWrites(ctx context.Context, q ops.MissingWritesRequest) (ops.MissingWritesList, error) {
-	return s.callMissingWrites(ctx, missingWritesCall{Selection: q, Settles: true})
+func (w *MissingWrites) handleSettleMissingWrites(ctx context.Context, q ops.MissingWritesRequest) (ops.MissingWritesList, error) {
+	return w.callMissingWrites(ctx, missingWritesCall{Selection: q, Settles: true})
 }
 
 var errNoCatalogLeader = &wire.Error{Code: wire.CodeNoLeader, Detail: "that needs a leader of group 0"}
 
-func (s *Shipper) callMissingWrites(ctx context.Context, q missingWritesCall) (ops.MissingWritesList, error) {
-	meta, _ := s.host.Replica(wire.MetadataGroup)
-	if !s.catalogHasLeader() {
+func (w *MissingWrites) callMissingWrites(ctx context.Context, q missingWritesCall) (ops.MissingWritesList, error) {
+	meta, _ := w.host.Replica(wire.MetadataGroup)
+	if !w.catalogHasLeader() {
 		return ops.MissingWritesList{}, errNoCatalogLeader
 	}
-	return missingWritesService.Call(ctx, s.host, meta.Leader, q)
+	return missingWritesService.Call(ctx, w.host, meta.Leader, q)
 }
 
 // serveMissingWrites lists the selected entries, and removes them if the call settles them. It
 // reviews the record first, so that the answer does not depend on when watchMissingWrites has last
 // run.
-func (s *Shipper) serveMissingWrites(ctx context.Context, _ flotilla.NodeID, q missingWritesCall) (list ops.MissingWritesList, _ error) {
-	unlock, err := s.missingWrites.lock(ctx)
+func (w *MissingWrites) serveMissingWrites(ctx context.Context, _ flotilla.NodeID, q missingWritesCall) (list ops.MissingWritesList, _ error) {
+	unlock, err := w.lock(ctx)
 	if err != nil {
 		return list, err
 	}
 	defer unlock()
-	view := s.host.View()
-	if !s.leads(wire.MetadataGroup) {
+	view := w.host.View()
+	if !w.leads(wire.MetadataGroup) {
 		return list, errNoCatalogLeader
 	} else if view.Backup().IsZero() {
 		return list, nil
 	}
 
-	err = s.reviewMissingWrites(ctx, view.Backup(), func(record *missingWritesRecord) (mustBeStored bool) {
+	err = w.reviewMissingWrites(ctx, view.Backup(), func(record *missingWritesRecord) (mustBeStored bool) {
 		selected := slices.DeleteFunc(record.missingWrites(view), func(k ops.MissingWrites) bool { return !q.Selection.Selects(k) })
 		list.Keyspaces = selected[:min(len(selected), ops.MaxGroupsPerRequest)]
 		list.More = uint64(len(selected) - len(list.Keyspaces))
@@ -83,14 +83,14 @@ func (s *Shipper) serveMissingWrites(ctx context.Context, _ flotilla.NodeID, q m
 	if err != nil {
 		return list, &wire.Error{
 			Code:   wire.CodeConflict,
-			Detail: fmt.Sprintf("node %d cannot use %s: %.300v", s.host.NodeID(), view.Backup().To, err),
+			Detail: fmt.Sprintf("node %d cannot use %s: %.300v", w.host.NodeID(), view.Backup().To, err),
 		}
 	}
 
 	// Right after a recovery, the timeline may be about to be left, and has no entries yet. The
 	// caller tries again after this code.
-	isPresent := q.Selection.Timeline == cmp.Or(view.Backup().Timeline, s.cluster().String())
-	if q.Settles && isPresent && !s.isReconciled(view) {
+	isPresent := q.Selection.Timeline == cmp.Or(view.Backup().Timeline, w.cluster().String())
+	if q.Settles && isPresent && !w.reconciler.isReconciled(view) {
 		return list, &wire.Error{Code: wire.CodeNoLeader, Detail: "the backup has yet to be checked against the recovery"}
 	}
 	return list, nil
@@ -162,9 +162,9 @@ func (r *missingWritesRecord) missingWrites(view *catalog.View) (list []ops.Miss
 
 // describeLeftBehind returns the one warning about all that earlier timelines have and the cluster
 // lacks. An unfinished recovery comes first, because it may have lost revocations.
-func (s *Shipper) describeLeftBehind(view *catalog.View) (text phrase.Phrase, next phrase.Step, found bool) {
-	text, next, isUnfinished := s.leftBehind.describe(view)
-	list := s.missingWrites.shown.Load().missingWrites(view)
+func (w *MissingWrites) describeLeftBehind(view *catalog.View) (text phrase.Phrase, next phrase.Step, found bool) {
+	text, next, isUnfinished := w.leftBehind.describe(view)
+	list := w.shown.Load().missingWrites(view)
 	if len(list) == 0 {
 		return text, next, isUnfinished
 	}

@@ -29,7 +29,7 @@ const minBump = 500_000_000
 // A piece is one stored part of a group's history. It is either a base, which is the whole state at
 // the log index To, or a section of changes, which has the commands after From up to To. Its
 // Revision is the keyspace's revision at To. First and Last are its times in Unix milliseconds.
-// These numbers together are its extent. A keyspaceHistory holds the pieces of one group under one
+// These numbers together are its extent. A History holds the pieces of one group under one
 // name. A replay restores a keyspace by applying sections to a base.
 //
 // A cluster that is bootstrapped again gives out the same group ids and log indexes as the lost
@@ -106,7 +106,7 @@ func (s *continuityCheck) check() error {
 
 // history returns the bases and the sections of changes in one list, ordered by the index at which
 // they end.
-func (h *keyspaceHistory) history() []piece {
+func (h *History) history() []piece {
 	pieces := append(h.ofKind(records.KindChanges), h.ofKind(records.KindBase)...)
 	slices.SortStableFunc(pieces, func(a, b piece) int { return cmp.Compare(a.To, b.To) })
 	return pieces
@@ -115,7 +115,7 @@ func (h *keyspaceHistory) history() []piece {
 // checkRevisions looks for mixed histories, using the revisions in the names of the objects. Within
 // one group the revision never falls. It jumps only where the keyspace was recovered after losing
 // its quorum, or was promoted, which means that it took over from a source that it could not reach.
-func (r *Reader) checkRevisions(ctx context.Context, history *keyspaceHistory) error {
+func (r *Reader) checkRevisions(ctx context.Context, history *History) error {
 	pieces := history.history()
 	if len(pieces) == 0 {
 		return nil
@@ -188,7 +188,7 @@ func revisionJumps(prev, next piece) bool {
 // mayHaveBumped reports whether a command may have raised the revision from that of prev to that of
 // next. The revisions alone cannot tell, because a second cluster that version 0.3 has restored
 // also begins at a very high revision. So it reads the commands.
-func (r *Reader) mayHaveBumped(ctx context.Context, history *keyspaceHistory, prev, next piece) bool {
+func (r *Reader) mayHaveBumped(ctx context.Context, history *History, prev, next piece) bool {
 	// Walk the changes backwards from next, looking for a command that bumps. reached is the index
 	// down to which they have been searched.
 	reached := next.To
@@ -238,15 +238,15 @@ func (r *Reader) mayHaveBumped(ctx context.Context, history *keyspaceHistory, pr
 // before the second cluster began can still be restored.
 func (r *Reader) unmixedUpTo(
 	ctx context.Context,
-	histories []*keyspaceHistory,
+	histories []*History,
 	m Moment,
-) (earlier []*keyspaceHistory, _ error) {
+) (earlier []*History, _ error) {
 	if err := r.checkUnmixed(ctx, histories...); err == nil || m.Time.IsZero() {
 		return histories, err
 	}
 	for _, history := range histories {
 		if pieces := slices.DeleteFunc(slices.Clone(history.pieces), m.precedes); len(pieces) > 0 {
-			earlier = append(earlier, &keyspaceHistory{pieces})
+			earlier = append(earlier, &History{pieces})
 		}
 	}
 	return earlier, r.checkUnmixed(ctx, earlier...)
@@ -256,7 +256,7 @@ func (r *Reader) unmixedUpTo(
 // A continuityCheck is not enough, because it sees only the pieces that one
 // replay reads. A restore could then follow the cluster with the longer log, although the other
 // cluster is more recent.
-func (r *Reader) checkUnmixed(ctx context.Context, histories ...*keyspaceHistory) error {
+func (r *Reader) checkUnmixed(ctx context.Context, histories ...*History) error {
 	// before has the first piece of each earlier history.
 	var before []piece
 	for _, history := range slices.SortedFunc(slices.Values(histories), compareIDs) {
@@ -301,7 +301,7 @@ func wasRestoredAfter(first, other piece) bool {
 // checkOverlaps compares pieces of changes that cover the same log indexes, but whose times do not
 // overlap. That suggests two clusters. Wrong clocks can cause it too, so it is an error only if the
 // commands differ.
-func (r *Reader) checkOverlaps(ctx context.Context, history *keyspaceHistory) error {
+func (r *Reader) checkOverlaps(ctx context.Context, history *History) error {
 	// furthest is the piece so far that reaches the highest index.
 	var furthest piece
 	for _, p := range history.ofKind(records.KindChanges) {

@@ -43,12 +43,12 @@ func isAt(b catalog.Backup, to, endpoint string) bool {
 }
 
 // leaveNote tells the former location t that the backup has gone on with the settings next.
-func (s *Shipper) leaveNote(ctx context.Context, t *target, next catalog.Backup) error {
-	if err := t.checkNotShutOut(ctx, s.host.View(), s.host.NodeID()); err != nil {
+func (l *FormerLocations) leaveNote(ctx context.Context, t *target, next catalog.Backup) error {
+	if err := checkNotShutOut(ctx, t, l.host.View(), l.host.NodeID()); err != nil {
 		return err
 	}
 	// A clone that moves its backup away must not tell its original's folder so.
-	if err := s.awaitFolder(ctx, t); err != nil {
+	if err := l.heartbeats.awaitFolder(ctx, t); err != nil {
 		return err
 	}
 	timeline, _ := records.ParseID(next.Timeline)
@@ -56,7 +56,7 @@ func (s *Shipper) leaveNote(ctx context.Context, t *target, next catalog.Backup)
 		Left:     t.settings.Series,
 		To:       next.To,
 		Endpoint: next.Endpoint,
-		Timeline: cmp.Or(timeline, s.cluster()),
+		Timeline: cmp.Or(timeline, l.cluster()),
 	}
 	return t.bucket.Put(ctx, records.MovedKey(t.timelineID, note.Left, next.Series), bytes.NewReader(note.Encode()))
 }
@@ -64,9 +64,9 @@ func (s *Shipper) leaveNote(ctx context.Context, t *target, next catalog.Backup)
 // Moved returns a warning if the backup has gone on at another location after the timeline that r
 // reads, and otherwise "".
 func (r *Reader) Moved(ctx context.Context) (warning string, _ error) {
-	notes, err := readMovedNotes(ctx, r.bucket, r.timeline)
+	notes, err := readMovedNotes(ctx, r.bucket, r.found)
 	for _, key := range slices.Sorted(maps.Keys(notes)) {
-		if note := notes[key]; note.Left == r.timeline.latest.Series {
+		if note := notes[key]; note.Left == r.found.latest.Series {
 			warning = fmt.Sprintf("the backup was moved away from here, so later writes may be at its next location: look with `%s`",
 				ops.MissingWrites{Moved: true, Timeline: note.Timeline.String(), Location: note.To, Endpoint: note.Endpoint}.Command())
 		}
@@ -111,7 +111,7 @@ func showsLostMove(note records.MovedNote, view *catalog.View) bool {
 // Gap: the backup moves and returns, and the disks are then reverted to before the move. The
 // location in between has a note that names the first place, so the warning goes on to name that
 // one. It ends when an operator settles it.
-func (s *Shipper) addLostMoves(ctx context.Context, b bucket.Bucket, timeline foundTimeline, record *missingWritesRecord) error {
+func (s *lossSearch) addLostMoves(ctx context.Context, b bucket.Bucket, timeline foundTimeline, record *missingWritesRecord) error {
 	notes, err := readMovedNotes(ctx, b, timeline)
 	for _, key := range slices.Sorted(maps.Keys(notes)) {
 		note := notes[key]

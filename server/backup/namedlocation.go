@@ -26,7 +26,7 @@ import (
 
 // locate returns the settings with which to read the backup for a recovery. elsewhere is false if
 // they are the cluster's own.
-func (s *Shipper) locate(
+func (cr *Comparer) locate(
 	ctx context.Context,
 	own catalog.Backup,
 	named ops.BackupLocation,
@@ -36,7 +36,7 @@ func (s *Shipper) locate(
 	}
 	// The cluster's own place comes first, because it may have more than a copy of it.
 	if !own.IsZero() {
-		if _, err := s.findSeenTimeline(ctx, own, named.Timelines); err == nil {
+		if _, err := cr.findSeenTimeline(ctx, own, named.Timelines); err == nil {
 			return own, false, nil
 		}
 	}
@@ -49,7 +49,7 @@ func (s *Shipper) locate(
 	var failure error
 	for _, c := range credentials {
 		b := catalog.Backup{To: named.URL, Endpoint: named.Endpoint, Region: named.Region, Credentials: c}
-		timeline, err := s.findSeenTimeline(ctx, b, named.Timelines)
+		timeline, err := cr.findSeenTimeline(ctx, b, named.Timelines)
 		if err == nil {
 			b.Timeline = timeline.String()
 			return b, true, nil
@@ -57,25 +57,25 @@ func (s *Shipper) locate(
 		failure = cmp.Or(failure, err)
 	}
 	return own, false, fmt.Errorf("node %d cannot read %s, and has that backup under no other name: %w",
-		s.host.NodeID(), named.URL, failure)
+		cr.host.NodeID(), named.URL, failure)
 }
 
 // findSeenTimeline checks that the place of b has all that the command has seen, and returns the
 // timeline there that continues the survivors' history. It returns in time even if a directory
 // hangs.
-func (s *Shipper) findSeenTimeline(ctx context.Context, b catalog.Backup, seen []ops.SeenTimeline) (wire.ClusterID, error) {
+func (cr *Comparer) findSeenTimeline(ctx context.Context, b catalog.Backup, seen []ops.SeenTimeline) (wire.ClusterID, error) {
 	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
 	defer cancel()
 	var timeline wire.ClusterID
 	done := make(chan error, 1)
 	go func() {
-		done <- s.guard.Do(guard.NoGroup, panicLabel, func() error {
-			t, err := s.open(b)
+		done <- cr.guard.Do(guard.NoGroup, panicLabel, func() error {
+			t, err := cr.open(b)
 			if err != nil {
 				return err
 			}
 			defer t.close()
-			timeline, err = s.chooseSeenTimeline(ctx, t, seen)
+			timeline, err = cr.chooseSeenTimeline(ctx, t, seen)
 			return err
 		})
 	}()
@@ -87,7 +87,7 @@ func (s *Shipper) findSeenTimeline(ctx context.Context, b catalog.Backup, seen [
 	}
 }
 
-func (s *Shipper) chooseSeenTimeline(ctx context.Context, t *target, seen []ops.SeenTimeline) (none wire.ClusterID, _ error) {
+func (cr *Comparer) chooseSeenTimeline(ctx context.Context, t *target, seen []ops.SeenTimeline) (none wire.ClusterID, _ error) {
 	found, err := findTimelines(ctx, t.bucket)
 	if err != nil {
 		return none, err
@@ -110,7 +110,7 @@ func (s *Shipper) chooseSeenTimeline(ctx context.Context, t *target, seen []ops.
 	var followed foundTimeline
 	for _, timeline := range found {
 		wasJoined := slices.ContainsFunc(timeline.series, func(series uint64) bool {
-			_, joined := s.joinedSeries.Load(series)
+			_, joined := cr.positions.joinedSeries.Load(series)
 			return joined
 		})
 		if wasJoined && timeline.began > followed.began {

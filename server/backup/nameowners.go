@@ -57,7 +57,7 @@ func ownershipOf(view *catalog.View, id records.HistoryID) ownership {
 
 // began returns the earliest time at which the history shows its group with the name. A history
 // from the inventory may have begun earlier.
-func (history *keyspaceHistory) began() int64 {
+func (history *History) began() int64 {
 	began := int64(math.MaxInt64)
 	for _, p := range history.pieces {
 		began = min(began, p.First)
@@ -78,7 +78,7 @@ type nameOwner struct {
 	began    int64
 }
 
-func nameOwnerOf(view *catalog.View, history *keyspaceHistory) nameOwner {
+func nameOwnerOf(view *catalog.View, history *History) nameOwner {
 	return nameOwner{HistoryID: history.id(), ownership: ownershipOf(view, history.id()), began: history.began()}
 }
 
@@ -95,7 +95,7 @@ func compareOwners(a, b nameOwner) int {
 }
 
 // sortByOwner sorts histories by name, and then in the order in which they have had it.
-func (a *account) sortByOwner(ctx context.Context, histories []*keyspaceHistory) error {
+func (a *account) sortByOwner(ctx context.Context, histories []*History) error {
 	var owners []nameOwner
 	for _, history := range histories {
 		owners = append(owners, nameOwnerOf(a.newest.View, history))
@@ -108,7 +108,7 @@ func (a *account) sortByOwner(ctx context.Context, histories []*keyspaceHistory)
 	for i, h := range owners {
 		rank[h.HistoryID] = i
 	}
-	slices.SortFunc(histories, func(a, b *keyspaceHistory) int { return cmp.Compare(rank[a.id()], rank[b.id()]) })
+	slices.SortFunc(histories, func(a, b *History) int { return cmp.Compare(rank[a.id()], rank[b.id()]) })
 	return nil
 }
 
@@ -206,11 +206,11 @@ func (a *account) checkNoLaterOwner(ctx context.Context, source keyspaceSource, 
 // waited for the backup into this timeline, and an earlier timeline seems to have a later owner of
 // its name. The deletion of that owner may have ended first, and then this timeline has nothing of
 // it.
-func (a *account) checkNoLaterOwnerInEarlierTimeline(ctx context.Context, history *keyspaceHistory, revision int64) error {
+func (a *account) checkNoLaterOwnerInEarlierTimeline(ctx context.Context, history *History, revision int64) error {
 	// The base of a waiting deletion ends at that deletion (baseOf), and so before its timeline
 	// began.
 	bases := history.ofKind(records.KindBase)
-	if len(bases) == 0 || bases[0].Last >= a.timeline.began || ownershipOf(a.newest.View, history.id()) != formerOwner {
+	if len(bases) == 0 || bases[0].Last >= a.found.began || ownershipOf(a.newest.View, history.id()) != formerOwner {
 		return nil
 	}
 	// The catalog rounds the time of a deletion up to a second.
@@ -239,7 +239,7 @@ func (a *account) checkNoLaterOwnerInEarlierTimeline(ctx context.Context, histor
 // lostSuccessor returns the group that has a name in the saved catalog, if the backup has no base
 // of it, and no later owner has one either. Otherwise it returns 0. histories are those of the
 // name.
-func (a *account) lostSuccessor(histories []*keyspaceHistory) (successor wire.GroupID, _ error) {
+func (a *account) lostSuccessor(histories []*History) (successor wire.GroupID, _ error) {
 	// A single keyspace can be restored without a catalog.
 	if isPieceError(a.noCatalog) || errors.Is(a.noCatalog, errNoCatalog) {
 		return successor, nil

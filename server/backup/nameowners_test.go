@@ -131,7 +131,7 @@ func TestSwapThatTheCatalogLacksIsFound(t *testing.T) {
 		want := c.putAndShip(successor, "later")
 
 		to := c.openTarget()
-		timeline := &timelineEnds{Reader: readerOf(to.bucket, to.timelineID), byName: map[string][]groupEnd{}}
+		timeline := &timelineEnds{Reader: to.reader(), byName: map[string][]groupEnd{}}
 		timeline.forks = []catalog.Fork{{Shared: before.Applied, FirstFree: wire.MaxNumber}}
 		check(t, timeline.list(t.Context(), before, nil))
 		lost := (&comparison{view: before, timelines: []*timelineEnds{timeline}}).lostKeyspaces()

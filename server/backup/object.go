@@ -55,8 +55,8 @@ func putObject(
 	return b.Put(ctx, key, from)
 }
 
-// fetch returns exactly length bytes of an object.
-func fetch(ctx context.Context, b bucket.Bucket, key string, offset, length int64) ([]byte, error) {
+// Fetch returns exactly length bytes of an object.
+func Fetch(ctx context.Context, b bucket.Bucket, key string, offset, length int64) ([]byte, error) {
 	body, err := b.Get(ctx, key, offset, length)
 	if err != nil {
 		return nil, err

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"flotilla"
@@ -17,9 +18,7 @@ import (
 )
 
 const (
-	// One keyspace gets at most maxShareBytes of a pack, so that a tenant with a backlog delays no
-	// other. While uploads fail, a round tries only retryPackBytes.
-	maxShareBytes  = 4 << 20
+	// retryPackBytes is the size of the pack that a round tries while uploads fail.
 	retryPackBytes = 64 << 10
 	// maxPackedBase is the size of the largest keyspace whose base (full copy) goes into a pack.
 	maxPackedBase = 256 << 10
@@ -29,12 +28,27 @@ const (
 	// the retention period or than maxBaseAge, so that the old base can be deleted in time.
 	minRenewal = 4 << 20
 	maxBaseAge = 7 * 24 * time.Hour
-	// putTimeout bounds the upload of a pack.
-	putTimeout = time.Minute
-	// followerCheckAfter is how long a follower holds unshipped commands before it asks its peers
-	// whether they are shipped. If it has no leader, it then ships them itself.
-	followerCheckAfter = 3 * shipInterval
 )
+
+// packer builds and uploads the pack of each round, and starts the uploads of large bases.
+type packer struct {
+	*Node
+	positions  *Positions
+	forks      *forkDetector
+	audits     *audits
+	uploadJobs *uploadJobs
+	coverage   *coverage
+
+	// The goroutine of the rounds owns these two fields. ledElsewhere lists the keyspaces with a
+	// backlog that the last round left to another leader. gaps maps a keyspace to the index after
+	// which a gap was last logged, so that an outage does not repeat the warning in every round.
+	ledElsewhere []flotilla.GroupID
+	gaps         map[flotilla.GroupID]flotilla.Index
+
+	// namingTimes records when this node saw a restored keyspace get its name, in Unix milliseconds.
+	namingMu    sync.Mutex
+	namingTimes map[flotilla.GroupID]int64
+}
 
 // pack is the object that a node builds and uploads in one round. To ship is to upload to the
 // backup's bucket. A keyspace's backup consists of bases, which are full copies, and of the
@@ -73,21 +87,21 @@ type dueKeyspace struct {
 // reports whether more is left. t is the bucket and the folder in it.
 //
 // s.workErrors keeps the last error of each kind of work, such as workShipping, for the status.
-func (s *Shipper) shipPack(ctx context.Context, t *target, view *catalog.View) (more bool) {
+func (pk *packer) shipPack(ctx context.Context, t *target, view *catalog.View) (more bool) {
 	p := &pack{ObjectWriter: t.writer(), bytesLeft: records.MaxPackBytes}
 	p.Out = &p.bytes
 	// The previous round has failed, so try only a small pack.
-	if s.workErrors.first(workShipping) != "" {
+	if pk.workErrors.first(workShipping) != "" {
 		p.bytesLeft = retryPackBytes
 	}
 
 	var failures, panics []error
-	for _, due := range s.findDue(ctx, t, view) {
+	for _, due := range pk.findDue(ctx, t, view) {
 		if p.bytesLeft <= 0 {
 			p.more = true
 			break
 		}
-		if err := s.addGuarded(p, t, due); guard.Aborted(err) {
+		if err := pk.addGuarded(p, t, due); guard.Aborted(err) {
 			panics = append(panics, err)
 		} else {
 			failures = append(failures, err)
@@ -96,42 +110,42 @@ func (s *Shipper) shipPack(ctx context.Context, t *target, view *catalog.View) (
 
 	// Record panics under workKeyspace. An error under workShipping would shrink the next pack to
 	// retryPackBytes, and so let one faulty keyspace slow down all others.
-	s.workErrors.record(workKeyspace, errors.Join(panics...))
+	pk.workErrors.record(workKeyspace, errors.Join(panics...))
 	var err error
 	if len(p.positions) > 0 {
 		bounded, cancel := context.WithTimeout(ctx, putTimeout)
 		defer cancel()
 		err = p.Close()
 		if err == nil {
-			err = t.putPack(bounded, s.host.NodeID(), p.bytes.Bytes())
+			err = t.putPack(bounded, pk.host.NodeID(), p.bytes.Bytes())
 		}
 		if err == nil {
-			s.announce(ctx, t, p.positions)
+			pk.positions.announce(ctx, t, p.positions)
 		}
 	}
 
 	if ctx.Err() == nil {
-		s.workErrors.record(workShipping, errors.Join(append(failures, err)...))
+		pk.workErrors.record(workShipping, errors.Join(append(failures, err)...))
 	}
 	// Clear the error of a base whose upload the bucket has throttled. The renewal of a base is
 	// tried again only with the keyspace's next change, which may never come, so the error could
 	// otherwise stay for ever.
-	if err == nil && s.jobs.areIdle() {
-		s.workErrors.endThrottling(workBases)
+	if err == nil && pk.uploadJobs.areIdle() {
+		pk.workErrors.endThrottling(workBases)
 	}
 	return p.more && err == nil
 }
 
 // addGuarded adds all that is due of one keyspace to the pack. If that panics, it restores the pack
 // to what it was before, so the other keyspaces are still shipped.
-func (s *Shipper) addGuarded(p *pack, t *target, due dueKeyspace) error {
+func (pk *packer) addGuarded(p *pack, t *target, due dueKeyspace) error {
 	size := p.bytes.Len()
 	sections := p.Index.Sections
 	positions := p.positions
 	bytesLeft := p.bytesLeft
 	more := p.more
-	err := s.guard.Attempt(due.group.ID, panicLabel, func() error {
-		return errors.Join(s.addKeyspace(p, t, due), s.refill(p, t, due))
+	err := pk.guard.Attempt(due.group.ID, panicLabel, func() error {
+		return errors.Join(pk.addKeyspace(p, t, due), pk.refill(p, t, due))
 	})
 	if guard.Aborted(err) {
 		p.bytes.Truncate(size)
@@ -145,12 +159,12 @@ func (s *Shipper) addGuarded(p *pack, t *target, due dueKeyspace) error {
 
 // findDue returns the keyspaces that this node should ship now, in random order. It marks those
 // with nothing to ship as idle in the tracker.
-func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) []dueKeyspace {
+func (pk *packer) findDue(ctx context.Context, t *target, view *catalog.View) []dueKeyspace {
 	var found dueSearch
-	for _, id := range s.tracker.pendingGroups() {
-		s.considerGroup(&found, t, view, id)
+	for _, id := range pk.positions.pendingGroups() {
+		pk.considerGroup(&found, t, view, id)
 	}
-	s.fetchPositions(ctx, t, found.unconfirmed)
+	pk.positions.fetchPositions(ctx, t, found.unconfirmed)
 	return found.due
 }
 
@@ -164,14 +178,14 @@ type dueSearch struct {
 
 // considerGroup decides whether the group id has something to ship, and whether this node should
 // ship it. It adds the outcome to found.
-func (s *Shipper) considerGroup(found *dueSearch, t *target, view *catalog.View, id flotilla.GroupID) {
-	defer s.guard.Recover(id, panicLabel, nil)
+func (pk *packer) considerGroup(found *dueSearch, t *target, view *catalog.View, id flotilla.GroupID) {
+	defer pk.guard.Recover(id, panicLabel, nil)
 	g, _ := view.FindGroup(id)
-	machine := s.node.Store().Lookup(id)
+	machine := pk.keyspaces.Store().Lookup(id)
 	// at is how far the group has been shipped, if that is known. since is when this replica began
 	// to hold unshipped commands.
-	at, known, since := s.tracker.position(id)
-	beingCreated := machine == nil && g.Hosted(s.host.NodeID())
+	at, known, since := pk.positions.position(id)
+	beingCreated := machine == nil && g.Hosted(pk.host.NodeID())
 	beingImported := g.Name == "" && machine != nil && !isDeleted(view, id)
 	// Skip the group without marking it idle, so that a later round considers it again.
 	if beingCreated || beingImported {
@@ -180,43 +194,43 @@ func (s *Shipper) considerGroup(found *dueSearch, t *target, view *catalog.View,
 	// Only a keyspace, which is a group with a name, is shipped, and only from a replica of it.
 	hasKeyspace := machine != nil && g.Name != ""
 	if !hasKeyspace || (!known && g.Stage().AwaitsName()) {
-		s.tracker.markIdle(id, wire.MaxNumber)
+		pk.positions.markIdle(id, wire.MaxNumber)
 		return
 	}
-	if !s.leads(id) {
-		s.audits.clearWork(id)
+	if !pk.leads(id) {
+		pk.audits.clearWork(id)
 	}
 
 	index, _ := machine.Latest()
-	if known && s.isFullyShipped(id, &g, at, index) {
-		s.tracker.markIdle(id, at.Index)
+	if known && pk.coverage.isFullyShipped(id, &g, at, index) {
+		pk.positions.markIdle(id, at.Index)
 		return
 	}
 
-	r, _ := s.host.Replica(id)
-	leads := r.Leader == s.host.NodeID()
+	r, _ := pk.host.Replica(id)
+	leads := r.Leader == pk.host.NodeID()
 	overdue := time.Since(time.UnixMilli(since)) > followerCheckAfter
 	// No replica ships while it has failed, while an imported keyspace is still being copied to its
 	// voters (Spreading), or before the replica's log has been checked against the backup.
-	able := r.Err == nil && !g.Spreading && !s.isUnverified(id)
+	able := r.Err == nil && !g.Spreading && !pk.forks.isUnverified(id)
 	// The leader ships. A follower ships if its commands are overdue and it knows no leader, or if
 	// the leader has asked it to (hasTakenOver).
 	abandoned := overdue && r.Leader == wire.NoNode
-	ships := able && (leads || abandoned || s.tracker.hasTakenOver(id, time.Now().UnixMilli()))
+	ships := able && (leads || abandoned || pk.positions.hasTakenOver(id, time.Now().UnixMilli()))
 	// A timeline is one history of the cluster in the bucket. Life is set if the bucket has an
 	// earlier timeline of this cluster. A restore takes a keyspace's first base in the new timeline
 	// for its newest state, even if the earlier timeline has later writes. A lagging replica could
 	// hide those writes in that way. So only a leader that reaches a majority may ship the first
 	// base.
 	if ships && !known && t.settings.Timeline != "" {
-		ships = leads && hasMajority(r.Voters, s.host.Reached())
+		ships = leads && hasMajority(r.Voters, pk.host.Reached())
 	}
 	if ships {
 		found.due = append(found.due, dueKeyspace{group: g, machine: machine})
 	} else if !leads {
 		// The Shipper polls this list, and starts a round if this node becomes the leader of one of
 		// these keyspaces.
-		s.ledElsewhere = append(s.ledElsewhere, id)
+		pk.ledElsewhere = append(pk.ledElsewhere, id)
 	}
 	// Another node may have shipped the overdue commands, or the first base, without this node
 	// having heard of it.
@@ -228,9 +242,9 @@ func (s *Shipper) considerGroup(found *dueSearch, t *target, view *catalog.View,
 // isFullyShipped reports whether the position at covers all commands up to index, and nothing else
 // is due. A new name or a new series (isMissingBase) calls for a base, and an audit may call for a
 // refill.
-func (s *Shipper) isFullyShipped(id flotilla.GroupID, g *catalog.Group, at position, index flotilla.Index) bool {
+func (c *coverage) isFullyShipped(id flotilla.GroupID, g *catalog.Group, at position, index flotilla.Index) bool {
 	needsBase := renamed(g, at) || at.isMissingBase()
-	return index <= at.Index && !needsBase && !s.audits.of(id).asksForWork()
+	return index <= at.Index && !needsBase && !c.audits.of(id).asksForWork()
 }
 
 // These constants name the values of the parameter restart of addBase.
@@ -246,27 +260,27 @@ func renamed(g *catalog.Group, p position) bool { return g.Stage() == stage.Live
 
 // addKeyspace adds what one keyspace has to ship to the pack, or begins a base that is too large
 // for that.
-func (s *Shipper) addKeyspace(p *pack, t *target, due dueKeyspace) error {
+func (pk *packer) addKeyspace(p *pack, t *target, due dueKeyspace) error {
 	index, revision := due.machine.Latest()
 	// Read the tracker after Latest, so that all commands up to index have their applied points.
-	at, known, appliedPoints := s.tracker.positionAndPoints(due.group.ID)
+	at, known, appliedPoints := pk.positions.positionAndPoints(due.group.ID)
 	if !known || renamed(&due.group, at) {
 		// Begin the keyspace's backup with a base, and restart its position there.
 		start := position{Group: due.group.ID, Name: due.group.OwnName()}
-		return s.addBase(p, t, due, start, restartAtBase)
+		return pk.addBase(p, t, due, start, restartAtBase)
 	}
 	// There is no new command. A base may still be due, in a new series. The position does not
 	// restart at that base.
 	if index <= at.Index && at.isMissingBase() {
-		return s.addBase(p, t, due, at, keepPosition)
+		return pk.addBase(p, t, due, at, keepPosition)
 	}
 	if index <= at.Index {
 		return nil
 	}
 
-	commands, last, err := s.host.Group(at.Group).Commands(at.Index, index, min(p.bytesLeft, maxShareBytes))
+	commands, last, err := pk.host.Group(at.Group).Commands(at.Index, index, min(p.bytesLeft, maxShareBytes))
 	if errors.Is(err, flotilla.ErrCompacted) {
-		return s.continueAfterCompaction(p, t, due, at)
+		return pk.continueAfterCompaction(p, t, due, at)
 	}
 	if err != nil || last == at.Index {
 		return err
@@ -295,7 +309,7 @@ func (s *Shipper) addKeyspace(p *pack, t *target, due dueKeyspace) error {
 	// The section also gets a hash of the log entry before it, its parent hash. From that, a
 	// restore can tell whether two sections belong to the same history.
 	content := encodeChanges(&e, commands, appliedPoints)
-	if err := p.AddSmall(e, tiesOfChanges(s.parentHashAt(e.Group, e.From), commands), content); err != nil {
+	if err := p.AddSmall(e, tiesOfChanges(pk.parentHashAt(e.Group, e.From), commands), content); err != nil {
 		return err
 	}
 
@@ -313,7 +327,7 @@ func (s *Shipper) addKeyspace(p *pack, t *target, due dueKeyspace) error {
 		// Pass the position from before this pack. A large base is uploaded separately, and its
 		// position is recorded even if the pack fails. It must not claim the pack's commands as
 		// shipped.
-		return s.addBase(p, t, due, beforePack, keepPosition)
+		return pk.addBase(p, t, due, beforePack, keepPosition)
 	}
 	return nil
 }
@@ -321,16 +335,16 @@ func (s *Shipper) addKeyspace(p *pack, t *target, due dueKeyspace) error {
 // continueAfterCompaction deals with a local log that was compacted beyond the position at, and so
 // lacks commands that are not shipped. It asks a replica that still has them to ship them. If there
 // is none, it starts again from a base, which leaves a gap in the backup. Each gap is logged once.
-func (s *Shipper) continueAfterCompaction(p *pack, t *target, due dueKeyspace, at position) error {
-	if s.findTakeOver(t, due, at) {
+func (pk *packer) continueAfterCompaction(p *pack, t *target, due dueKeyspace, at position) error {
+	if pk.findTakeOver(t, due, at) {
 		return nil
 	}
-	if logged, ok := s.gaps[at.Group]; !ok || logged != at.Index {
-		s.gaps[at.Group] = at.Index
-		s.log.Warn("the log has lost commands before they were backed up: "+
+	if logged, ok := pk.gaps[at.Group]; !ok || logged != at.Index {
+		pk.gaps[at.Group] = at.Index
+		pk.log.Warn("the log has lost commands before they were backed up: "+
 			"the backup continues from a new base snapshot", "keyspace", at.Name, "after_revision", at.Revision)
 	}
-	return s.addBase(p, t, due, at, restartAtBase)
+	return pk.addBase(p, t, due, at, restartAtBase)
 }
 
 // revisionKnownAt returns the revision of the last applied point up to index. If there is no such
@@ -348,12 +362,12 @@ func revisionKnownAt(index flotilla.Index, at position, appliedPoints []appliedP
 // addBase adds a base to the pack if the keyspace is small, and otherwise starts a job that uploads
 // it. If restart is set, the keyspace's position moves to the base, and later changes follow the
 // base. Otherwise the changes continue from the old position, without a gap.
-func (s *Shipper) addBase(p *pack, t *target, due dueKeyspace, at position, restart bool) error {
-	if s.jobs.has(at.Group) {
+func (pk *packer) addBase(p *pack, t *target, due dueKeyspace, at position, restart bool) error {
+	if pk.uploadJobs.has(at.Group) {
 		return nil
 	}
 	if due.machine.Summary().Size > maxPackedBase {
-		s.beginBase(t, due.machine, at, restart)
+		pk.beginBase(t, due.machine, at, restart)
 		return nil
 	}
 
@@ -363,12 +377,12 @@ func (s *Shipper) addBase(p *pack, t *target, due dueKeyspace, at position, rest
 	}
 	defer capture.Close()
 
-	e, after := s.baseOf(capture, at, restart)
+	e, after := pk.baseOf(capture, at, restart)
 	var content bytes.Buffer
 	if _, err := capture.WriteTo(&content); err != nil {
 		return err
 	}
-	if err := p.AddSmall(e, s.tiesOfBase(e), content.Bytes()); err != nil {
+	if err := p.AddSmall(e, pk.tiesOfBase(e), content.Bytes()); err != nil {
 		return err
 	}
 	p.bytesLeft = p.bytesLeft - content.Len()
@@ -378,17 +392,17 @@ func (s *Shipper) addBase(p *pack, t *target, due dueKeyspace, at position, rest
 
 // baseOf returns the extent of a base that was captured just now, and the position that the
 // keyspace has once the base is stored. restart is as for addBase.
-func (s *Shipper) baseOf(c mvcc.Capture, at position, restart bool) (records.Extent, position) {
+func (pk *packer) baseOf(c mvcc.Capture, at position, restart bool) (records.Extent, position) {
 	now := time.Now().UnixMilli()
 	// For a keyspace's first base, First is when the keyspace got its name, or else when it was
 	// found to lack a base. A restore can then tell that the keyspace existed before its base.
 	first, last := now, now
-	if _, known, since := s.tracker.position(at.Group); !known && since != 0 {
-		first = min(cmp.Or(s.namedAt(at.Group), since), now)
+	if _, known, since := pk.positions.position(at.Group); !known && since != 0 {
+		first = min(cmp.Or(pk.namedAt(at.Group), since), now)
 	}
 	// A keyspace has had this state since it has lost its name. Dated so, its first base comes
 	// before those of a later keyspace of the name.
-	if g, _ := s.host.View().FindGroup(at.Group); unchangedSince(&g) != 0 && at.Shipped == 0 {
+	if g, _ := pk.host.View().FindGroup(at.Group); unchangedSince(&g) != 0 && at.Shipped == 0 {
 		last = min(unchangedSince(&g), now)
 		first = min(first, last)
 	}
@@ -401,7 +415,7 @@ func (s *Shipper) baseOf(c mvcc.Capture, at position, restart bool) (records.Ext
 		at.BaseAt++
 	}
 
-	at.BaseAt = max(now, at.BaseAt, s.audits.of(at.Group).BaseAt+1)
+	at.BaseAt = max(now, at.BaseAt, pk.audits.of(at.Group).BaseAt+1)
 	at.SinceBase = 0
 	if restart {
 		at.Index = c.Index

@@ -114,13 +114,13 @@ func (t *packTails) fetch(ctx context.Context, b bucket.Bucket, o bucket.Object,
 	kept := make([]byte, end-split)
 	if len(kept) > 0 {
 		if _, err := tail.ReadAt(kept, split-tailAt); err != nil {
-			return fetch(ctx, b, o.Key, offset, length)
+			return Fetch(ctx, b, o.Key, offset, length)
 		}
 	}
 	if split == offset {
 		return kept, nil
 	}
-	head, err := fetch(ctx, b, o.Key, offset, split-offset)
+	head, err := Fetch(ctx, b, o.Key, offset, split-offset)
 	return append(head, kept...), err
 }
 

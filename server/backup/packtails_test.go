@@ -35,7 +35,7 @@ func TestEachPackIsDownloadedOnce(t *testing.T) {
 			_, _ = rand.Read(noise) // rand.Read never fails.
 			for _, k := range lost {
 				s := c.leader(k.Group)
-				_, err := s.node.Propose(t.Context(), s.host.Group(k.Group), put("k", string(noise[:size]), 0))
+				_, err := s.keyspaces.Propose(t.Context(), s.host.Group(k.Group), put("k", string(noise[:size]), 0))
 				check(t, err)
 			}
 			c.wait(shipInterval)
@@ -74,15 +74,15 @@ func TestEachPackIsDownloadedOnce(t *testing.T) {
 
 		var copies []ops.BackupCopy
 		expect("the node", records.TailBytes, func() {
-			_, err := c.nodes[1].listHistory(t.Context(), to)
+			_, err := c.nodes[1].forkCheck.listHistory(t.Context(), to)
 			check(t, err)
-			compared, err := c.nodes[1].Compare(t.Context(), ops.BackupLocation{}, lost)
+			compared, err := c.nodes[1].comparer.Compare(t.Context(), ops.BackupLocation{}, lost)
 			check(t, err)
 			copies = []ops.BackupCopy{compared.Copies[lost[0].Group], compared.Copies[lost[1].Group]}
-			_, err = to.findLostChanges(t.Context(), c.nodes[1].host.View(), []catalog.Fork{{Shared: wire.MaxNumber}})
+			_, err = findLostChanges(t.Context(), to.reader(), c.nodes[1].host.View(), []catalog.Fork{{Shared: wire.MaxNumber}})
 			check(t, err)
 			c.wait(2 * time.Minute)
-			_, err = c.nodes[1].Compare(t.Context(), ops.BackupLocation{}, lost)
+			_, err = c.nodes[1].comparer.Compare(t.Context(), ops.BackupLocation{}, lost)
 			check(t, err)
 		})
 		expect("a recovery", records.MaxPackBytes, func() {

@@ -25,7 +25,7 @@ func TestAPanicLeavesThePackAsItWas(t *testing.T) {
 			s := c.leader(id)
 			g, _ := s.host.View().FindGroup(id)
 			p.Out = out
-			return s.addGuarded(p, &target{}, dueKeyspace{group: g, machine: s.node.Store().Lookup(id)})
+			return s.packer.addGuarded(p, &target{}, dueKeyspace{group: g, machine: s.keyspaces.Store().Lookup(id)})
 		}
 		if err := add("a", panicsAfterWriting{&p.bytes}); !guard.Aborted(err) {
 			t.Fatalf("got %v", err)

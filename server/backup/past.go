@@ -144,7 +144,13 @@ type pastSearch struct {
 	// waiter must be able to give up.
 	packedLock *semaphore.Weighted
 	packed     map[wire.ClusterID]*packedNames
-	// timelines lists the timelines that the last search has found, the present one first.
+}
+
+// PastNames answers which free names have data in the backup.
+type PastNames struct {
+	*Node
+	search *pastSearch
+	// timelines lists the timelines that the last search found, the present one first.
 	timelines atomic.Pointer[[]wire.ClusterID]
 	jobs      listingJobs[ops.Pasts]
 }
@@ -205,7 +211,7 @@ func (s *pastSearch) find(
 			break
 		}
 
-		r := readerOf(b, timeline)
+		r := NewReader(b, timeline)
 		var packed map[string]namesakes
 		// Read the packs before the folders, so that a section which is sorted meanwhile is
 		// not missed.
@@ -329,14 +335,14 @@ func (r *Reader) endsInLongFolders(ctx context.Context, names []string) ([]piece
 	return append(pieces, listed...), err
 }
 
-// lineage returns the timeline own and its predecessors back to the time since, newest first. found
+// FindLineage returns the timeline own and its predecessors back to the time since, newest first. found
 // has all timelines in the bucket, and name is the cluster's name.
 //
 // An earlier timeline with the same cluster id is always a predecessor. But a cluster that is
 // restored, or bootstrapped again with another CA, has another id. So a timeline with the same
 // cluster name counts as a predecessor too, unless it was still written to when its successor
 // began.
-func lineage(
+func FindLineage(
 	ctx context.Context,
 	b bucket.Bucket,
 	found map[wire.ClusterID]foundTimeline,
@@ -396,7 +402,7 @@ func (r *Reader) lineage(ctx context.Context) ([]wire.ClusterID, error) {
 	if err != nil {
 		return nil, err
 	}
-	return lineage(ctx, r.bucket, all, r.timeline, r.timeline.name(ctx, r.bucket), 0)
+	return FindLineage(ctx, r.bucket, all, r.found, r.found.name(ctx, r.bucket), 0)
 }
 
 // lastWrittenIn returns the last keyspace of a name that was written to, from the first of the
@@ -414,8 +420,8 @@ func (r *Reader) lastWrittenIn(ctx context.Context, timelines []wire.ClusterID, 
 // period after its end. If the backup cannot be read, the result says why, and lists the names that
 // may have data. A search that is only slow goes on in the next request (see listingjob.go). The
 // only error is that of ctx.
-func (s *Shipper) Past(ctx context.Context, q ops.PastRequest) (ops.Pasts, error) {
-	view := s.host.View()
+func (p *PastNames) Past(ctx context.Context, q ops.PastRequest) (ops.Pasts, error) {
+	view := p.host.View()
 	names := slices.DeleteFunc(slices.Clone(q.Keyspaces), func(name string) bool {
 		_, exists := view.Keyspace(name)
 		return exists
@@ -425,30 +431,30 @@ func (s *Shipper) Past(ctx context.Context, q ops.PastRequest) (ops.Pasts, error
 	} else if q.Unread != "" {
 		// An earlier reply has told the caller why the backup cannot be read. Do not wait for the
 		// bucket again.
-		return s.possiblePasts(view, names, q.Unread), nil
+		return p.possiblePasts(view, names, q.Unread), nil
 	}
 
 	// A name that was taken and freed since the job began may have a new past.
 	question := fmt.Sprint(view.Backup(), view.Recovery().Index, deletionMark(view), names)
-	work := func(ctx context.Context) (ops.Pasts, error) { return s.readPast(ctx, view, names) }
-	pasts, err := s.past.jobs.await(ctx, s, view.Backup(), question, work)
+	work := func(ctx context.Context) (ops.Pasts, error) { return p.readPast(ctx, view, names) }
+	pasts, err := p.jobs.await(ctx, p.Node, view.Backup(), question, work)
 	if err == nil {
 		return pasts, nil
 	}
-	pasts = s.possiblePasts(view, names, err.Error())
+	pasts = p.possiblePasts(view, names, err.Error())
 	pasts.Listed = ops.ListedSoFar(err)
 	return pasts, ctx.Err()
 }
 
 // readPast opens the bucket, lists its timelines within shipInterval, and searches them for the
 // names.
-func (s *Shipper) readPast(ctx context.Context, view *catalog.View, names []string) (ops.Pasts, error) {
+func (p *PastNames) readPast(ctx context.Context, view *catalog.View, names []string) (ops.Pasts, error) {
 	var pasts ops.Pasts
 	search := func(ctx context.Context, t *target, found map[wire.ClusterID]foundTimeline) (err error) {
-		pasts, err = s.searchPast(ctx, t, found, view, names)
+		pasts, err = p.searchPast(ctx, t, found, view, names)
 		return err
 	}
-	if err := s.readTimelines(ctx, view.Backup(), shipInterval, search); err != nil {
+	if err := p.readTimelines(ctx, view.Backup(), shipInterval, search); err != nil {
 		return ops.Pasts{}, err
 	}
 	return pasts, nil
@@ -456,7 +462,7 @@ func (s *Shipper) readPast(ctx context.Context, view *catalog.View, names []stri
 
 // searchPast looks for the names in the present timeline, which is that of t, and in its
 // predecessors within the retention period. found has all timelines in the bucket.
-func (s *Shipper) searchPast(
+func (p *PastNames) searchPast(
 	ctx context.Context,
 	t *target,
 	found map[wire.ClusterID]foundTimeline,
@@ -467,22 +473,22 @@ func (s *Shipper) searchPast(
 	own, registered := found[t.timelineID]
 	if !registered {
 		// The bucket does not list the present timeline yet. Treat it as beginning now.
-		own = foundTimeline{id: t.timelineID, cluster: s.cluster(), began: now.UnixMilli()}
+		own = foundTimeline{id: t.timelineID, cluster: p.cluster(), began: now.UnixMilli()}
 	}
 
 	since := now.Add(-t.keep()).UnixMilli()
-	timelines, err := lineage(ctx, retryingBucket{t.bucket}, found, own, view.Identity.ClusterName, since)
+	timelines, err := FindLineage(ctx, retryingBucket{t.bucket}, found, own, view.Identity.ClusterName, since)
 	if err != nil {
 		return pasts, err
 	}
 
-	s.past.timelines.Store(&timelines)
-	written, err := s.past.find(ctx, t.bucket, timelines, names, func(name string) bool {
+	p.timelines.Store(&timelines)
+	written, err := p.search.find(ctx, t.bucket, timelines, names, func(name string) bool {
 		return certauth.WasDeleted(view, name)
 	})
 	for _, name := range names {
 		if w, has := written[name]; has {
-			pasts.Keyspaces = append(pasts.Keyspaces, w.describe(name, t.timelineID, view))
+			pasts.Keyspaces = append(pasts.Keyspaces, describePast(w, name, t.timelineID, view))
 		}
 	}
 	return pasts, err
@@ -498,9 +504,9 @@ func (w Written) Flags(present string) (timeline, moment string) {
 	return timeline, "--at " + formatTime(w.Time.UnixMilli())
 }
 
-// describe returns w in the form that is shown to an operator. present is the cluster's present
+// describePast returns w in the form that is shown to an operator. present is the cluster's present
 // timeline, and view is its catalog.
-func (w Written) describe(name string, present wire.ClusterID, view *catalog.View) ops.PastKeyspace {
+func describePast(w Written, name string, present wire.ClusterID, view *catalog.View) ops.PastKeyspace {
 	timeline, moment := w.Flags(present.String())
 	// The keyspace was deleted, and not lost, if the backup has recorded that. For the present
 	// timeline (timeline == ""), the catalog may know it too.
@@ -520,13 +526,13 @@ func (w Written) describe(name string, present wire.ClusterID, view *catalog.Vie
 // returns the names that the catalog knows as deleted, or all names if there may be earlier
 // timelines. So an outage of the bucket does not block new tenants in a cluster that has lost no
 // keyspace.
-func (s *Shipper) possiblePasts(view *catalog.View, names []string, why string) ops.Pasts {
+func (p *PastNames) possiblePasts(view *catalog.View, names []string, why string) ops.Pasts {
 	// Guess whether there are earlier timelines. Normally a timeline has the id of its cluster, and
 	// the setting Life is empty. It is set only if the folder with the cluster's id already held
 	// another history, so a valid id there suggests earlier timelines. If the last search began at
 	// the present timeline, its result replaces this guess.
 	present, hasEarlierTimelines := records.ParseID(view.Backup().Timeline)
-	if timelines := s.past.timelines.Load(); timelines != nil && (*timelines)[0] == cmp.Or(present, s.cluster()) {
+	if timelines := p.timelines.Load(); timelines != nil && (*timelines)[0] == cmp.Or(present, p.cluster()) {
 		hasEarlierTimelines = len(*timelines) > 1
 	}
 

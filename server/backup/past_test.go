@@ -17,7 +17,7 @@ import (
 func (c *cluster) wantPast(when string, names []string, want ...string) {
 	c.t.Helper()
 	for id, s := range c.nodes {
-		pasts, err := s.Past(c.t.Context(), ops.PastRequest{Keyspaces: names})
+		pasts, err := s.past.Past(c.t.Context(), ops.PastRequest{Keyspaces: names})
 		check(c.t, err)
 		var got []string
 		for _, k := range pasts.Keyspaces {

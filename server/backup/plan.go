@@ -44,7 +44,7 @@ type plan struct {
 	heldBytes int
 	// laterKeyspaces are the histories of keyspaces that have got their names after the catalog was
 	// saved. adopted has those of them that the plan includes.
-	laterKeyspaces []*keyspaceHistory
+	laterKeyspaces []*History
 	adopted        []records.HistoryID
 	remarks        []remark
 }
@@ -66,8 +66,8 @@ const wholeCluster wire.GroupID = 0
 type keyspaceSource struct {
 	// namesakes are the histories of the keyspace's name, oldest first. history is the one of them
 	// to which chain belongs.
-	namesakes []*keyspaceHistory
-	history   *keyspaceHistory
+	namesakes []*History
+	history   *History
 	chain     chain
 	// fromInventory says that history was read from the inventory, and not from a listing of the
 	// bucket. The inventory names only the objects that the newest states need.
@@ -75,7 +75,7 @@ type keyspaceSource struct {
 }
 
 // sourceOf returns the source with the chain c, which belongs to one of the histories.
-func (a *account) sourceOf(histories []*keyspaceHistory, c chain) keyspaceSource {
+func (a *account) sourceOf(histories []*History, c chain) keyspaceSource {
 	return keyspaceSource{histories, historyOf(histories, c), c, a.fromInventory}
 }
 
@@ -310,8 +310,8 @@ func isPermanentKeyspace(g *catalog.Group) bool { return g.Stage() == stage.Live
 // groupByName groups the histories by the name of the keyspace that they may restore. It adds a
 // warning for each history that the catalog does not account for, and collects the later ones in
 // p.laterKeyspaces.
-func (p *plan) groupByName(histories []*keyspaceHistory) map[string][]*keyspaceHistory {
-	byName := map[string][]*keyspaceHistory{}
+func (p *plan) groupByName(histories []*History) map[string][]*History {
+	byName := map[string][]*History{}
 	for _, history := range histories {
 		// e has the history's group and name. toPastTime says that the moment is not the latest
 		// state.
@@ -350,7 +350,7 @@ func (p *plan) isOfOwnersTenant(g *catalog.Group) bool {
 }
 
 // existedByMoment reports whether history has a piece from the moment or before.
-func (p *plan) existedByMoment(history *keyspaceHistory) bool {
+func (p *plan) existedByMoment(history *History) bool {
 	return p.moment.Time.IsZero() ||
 		slices.ContainsFunc(history.pieces, func(x piece) bool {
 			return x.First <= p.moment.Time.UnixMilli()
@@ -360,7 +360,7 @@ func (p *plan) existedByMoment(history *keyspaceHistory) bool {
 // mayHaveExisted reports whether a keyspace that p.catalog has as deleted may still have existed at
 // the moment. That is so if the catalog was saved after the moment, and no marker of the keyspace's
 // end (records.KindEnded) shows that it was deleted by then.
-func (p *plan) mayHaveExisted(history *keyspaceHistory) bool {
+func (p *plan) mayHaveExisted(history *History) bool {
 	at := p.moment.Time.UnixMilli()
 	endedBefore := func(marker piece) bool { return marker.Last <= at }
 	return p.catalog.savedAt > at && !slices.ContainsFunc(history.ofKind(records.KindEnded), endedBefore)
@@ -372,7 +372,7 @@ func (p *plan) mayHaveExisted(history *keyspaceHistory) bool {
 // have it, or if there are bases or changes, then the keyspace's state of that moment is lost,
 // which is a fault. It is also only a warning if the keyspace's backup begins after the moment.
 // That can happen because the catalog that is used may have been saved after the moment.
-func (p *plan) findKeyspace(id wire.GroupID, name string, histories []*keyspaceHistory) {
+func (p *plan) findKeyspace(id wire.GroupID, name string, histories []*History) {
 	if len(histories) > 0 && !slices.ContainsFunc(histories, p.existedByMoment) {
 		p.addWarning(id, "keyspace %s is left out: its backup begins after that time", name)
 		return
@@ -381,7 +381,7 @@ func (p *plan) findKeyspace(id wire.GroupID, name string, histories []*keyspaceH
 	c, err := p.chainOf(histories)
 	now, _ := p.newest.FindGroup(id)
 	wasUploaded := p.marks[id].To > 0 || p.vanished[records.HistoryID{Name: name, Group: id}]
-	waitsForBase := now.Name == name && !wasUploaded && !slices.ContainsFunc(histories, (*keyspaceHistory).hasData)
+	waitsForBase := now.Name == name && !wasUploaded && !slices.ContainsFunc(histories, (*History).hasData)
 	switch {
 	case err != nil && waitsForBase:
 		p.addWarning(id, "keyspace %s is left out: it has no base snapshot", name)
@@ -406,7 +406,7 @@ func (p *plan) findKeyspace(id wire.GroupID, name string, histories []*keyspaceH
 // chainOf returns the chain with which to restore the moment. For the latest state, that is the
 // chain from the newest base, even if it ends at a gap. Otherwise chooseChain decides, which
 // accepts no such gap.
-func (p *plan) chainOf(histories []*keyspaceHistory) (chain, error) {
+func (p *plan) chainOf(histories []*History) (chain, error) {
 	if p.moment.Time.IsZero() && len(histories) > 0 {
 		if c, found := histories[0].newestChain(); found {
 			return c, nil
@@ -416,7 +416,7 @@ func (p *plan) chainOf(histories []*keyspaceHistory) (chain, error) {
 }
 
 // newestChain returns the chain from the newest base, if there is one.
-func (history *keyspaceHistory) newestChain() (chain, bool) {
+func (history *History) newestChain() (chain, bool) {
 	bases := history.ofKind(records.KindBase)
 	if len(bases) == 0 {
 		return chain{}, false

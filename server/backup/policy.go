@@ -192,7 +192,7 @@ func (a *account) possibleLaterOwners(id records.HistoryID) (later []wire.GroupI
 // termsOf returns the policy that the keyspace g has had in view, up to the time saved.
 func (a *account) termsOf(view *catalog.View, g *catalog.Group, saved int64) Terms {
 	provenance := g.Provenance(a.Cluster())
-	isLater := func(history *keyspaceHistory) bool { return history.id().Group > g.ID }
+	isLater := func(history *History) bool { return history.id().Group > g.ID }
 	if !slices.ContainsFunc(a.historiesOf(g.OwnName()), isLater) {
 		provenance.LastBelow = a.newest.NextGroupID()
 	}

@@ -80,7 +80,7 @@ func TestRetentionKeepsTheLastPolicyOfAKeyspaceThatIsSetAside(t *testing.T) {
 				c.wait(4 * shipInterval)
 
 				now := retentionTime{wall: time.Now(), slowest: time.Now()}
-				_, err := applyRetention(t.Context(), c.openTarget(), node.host.View, now)
+				_, err := c.retainAt(node, c.openTarget(), now)
 				check(t, err)
 				if policy, err := c.reader().Terms(t.Context(), "a", g); err != nil || policy.Access.Open {
 					t.Errorf("the policy is %+v: %v", policy.Access, err)
@@ -131,7 +131,7 @@ func (c *cluster) expectPolicyLost(g wire.GroupID, at time.Time, lost bool) {
 // The gap between the two would look like a loss.
 func TestCatalogsAroundADeletionExpireTogether(t *testing.T) {
 	const keep, days = 3 * dayMillis, 20
-	var history keyspaceHistory
+	var history History
 	for day := range int64(days) {
 		now := day * dayMillis
 		for hour := range int64(3) {
@@ -145,7 +145,7 @@ func TestCatalogsAroundADeletionExpireTogether(t *testing.T) {
 			}
 			history.pieces = append(history.pieces, piece{Extent: e})
 		}
-		expired, _ := history.expired(false, now+dayMillis/2, keep)
+		expired, _ := expiredPieces(&history, false, now+dayMillis/2, keep)
 		history.pieces = slices.DeleteFunc(history.pieces, func(p piece) bool {
 			return slices.ContainsFunc(expired, func(x piece) bool { return x.To == p.To })
 		})

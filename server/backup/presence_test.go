@@ -35,8 +35,8 @@ func TestDryRunsSeeAnObjectThatWasLostSinceTheAudit(t *testing.T) {
 			c.wait(shipInterval)
 			c.sort()
 		}
-		check(t, c.nodes[1].audit(t.Context(), c.openTarget()))
-		compared, err := c.nodes[1].Compare(t.Context(), ops.BackupLocation{}, []ops.Remains{{Group: g, Keyspace: "a"}})
+		check(t, c.nodes[1].auditor.audit(t.Context(), c.openTarget()))
+		compared, err := c.nodes[1].comparer.Compare(t.Context(), ops.BackupLocation{}, []ops.Remains{{Group: g, Keyspace: "a"}})
 		check(t, err)
 		expect := func(lost string) {
 			t.Helper()

@@ -10,7 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"time"
 
 	"flotilla"
 	"flotilla/catalog"
@@ -27,8 +26,8 @@ import (
 // probeService is the call between nodes that carries a probe.
 var probeService = peerrpc.NewService("backup.probe", peerrpc.Record[probe](&codec), peerrpc.Empty)
 
-// probeTimeout is the time limit for probing all nodes.
-const probeTimeout = 25 * time.Second
+// prober finds out whether the nodes can use a location.
+type prober struct{ *Node }
 
 // probe tests whether a node can use a bucket. The node reads the object Key, which the sender has
 // just written, and then writes, lists and deletes an object of its own.
@@ -40,29 +39,29 @@ type probe struct {
 // checkNotEmptied fails if the backup goes or has gone to the directory of t, and that has lost
 // it. Nothing tells an emptied directory from a mount point without its file system, where
 // the backup would go to the node's own disk.
-func (s *Shipper) checkNotEmptied(ctx context.Context, t *target) error {
+func (c *configurer) checkNotEmptied(ctx context.Context, t *target) error {
 	isHere := func(b catalog.Backup) bool { return isAt(b, t.settings.To, t.settings.Endpoint) }
-	if _, wasUsed := lastRemembered(s.host.View(), isHere); !wasUsed || bucket.IsS3(t.settings.To) {
+	if _, wasUsed := lastRemembered(c.host.View(), isHere); !wasUsed || bucket.IsS3(t.settings.To) {
 		return nil
 	}
 	timelines, err := findTimelines(ctx, t.bucket)
 	if len(timelines) > 0 {
 		return nil
 	} else if err != nil && !errors.Is(err, storage.ErrEmpty) && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("node %d cannot read %s: %w", s.host.NodeID(), t.settings.To, err)
+		return fmt.Errorf("node %d cannot read %s: %w", c.host.NodeID(), t.settings.To, err)
 	}
 	return fmt.Errorf("the backup was in %s, but node %d no longer finds it there: "+
 		"mount its file system; or add --anew if that backup is gone, and a new one is to begin in this directory",
-		t.settings.To, s.host.NodeID())
+		t.settings.To, c.host.NodeID())
 }
 
 // prepareIfShared makes a directory that is not prepared ready for the backup, once all nodes have
 // passed a probe in a scratch folder there. So a refusal leaves nothing by which a bare mount point
 // could pass for the backup's directory.
-func (s *Shipper) prepareIfShared(ctx context.Context, t *target) error {
+func (pr *prober) prepareIfShared(ctx context.Context, t *target) error {
 	trial, err := bucket.BeginTrial(t.bucket)
 	if err != nil {
-		return s.cannotWrite(t, err)
+		return pr.cannotWrite(t, err)
 	} else if trial == nil {
 		return nil
 	}
@@ -70,31 +69,31 @@ func (s *Shipper) prepareIfShared(ctx context.Context, t *target) error {
 
 	settings := t.settings
 	settings.To = trial.URL
-	scratch, err := s.open(settings)
+	scratch, err := pr.open(settings)
 	if err != nil {
 		return err
 	}
 	defer scratch.close()
-	if err := s.probeNodes(ctx, scratch); err != nil {
+	if err := pr.probeNodes(ctx, scratch); err != nil {
 		// The operator knows only the directory.
 		return errors.New(strings.ReplaceAll(err.Error(), trial.URL, t.settings.To))
 	}
 
 	if err := bucket.Prepare(t.bucket); err != nil {
-		return s.cannotWrite(t, err)
+		return pr.cannotWrite(t, err)
 	}
 	return nil
 }
 
-func (s *Shipper) cannotWrite(t *target, err error) error {
-	return fmt.Errorf("node %d cannot write to %s: %w", s.host.NodeID(), t.settings.To, err)
+func (pr *prober) cannotWrite(t *target, err error) error {
+	return fmt.Errorf("node %d cannot write to %s: %w", pr.host.NodeID(), t.settings.To, err)
 }
 
 // withProbeObject writes an object to t, and deletes it after use has run.
-func (s *Shipper) withProbeObject(ctx context.Context, t *target, use func(key string) error) error {
+func (pr *prober) withProbeObject(ctx context.Context, t *target, use func(key string) error) error {
 	key := records.ProbeKey(t.timelineID)
 	if err := t.bucket.Put(ctx, key, strings.NewReader(key)); err != nil {
-		return s.cannotWrite(t, err)
+		return pr.cannotWrite(t, err)
 	}
 	// Ignore an error, since an object that is left behind takes only a few bytes.
 	defer func() { _ = t.bucket.Delete(ctx, []string{key}) }()
@@ -102,11 +101,11 @@ func (s *Shipper) withProbeObject(ctx context.Context, t *target, use func(key s
 }
 
 // probeNodes checks that every node that is up can use the bucket of t.
-func (s *Shipper) probeNodes(ctx context.Context, t *target) error {
-	return s.withProbeObject(ctx, t, func(key string) error {
-		nodes := s.host.Reached()
+func (pr *prober) probeNodes(ctx context.Context, t *target) error {
+	return pr.withProbeObject(ctx, t, func(key string) error {
+		nodes := pr.host.Reached()
 		errs := map[flotilla.NodeID]error{}
-		for a := range probeService.Each(ctx, s.host, nodes, probe{t.settings, key}) {
+		for a := range probeService.Each(ctx, pr.host, nodes, probe{t.settings, key}) {
 			errs[a.Node] = a.Err
 		}
 
@@ -127,7 +126,7 @@ func (s *Shipper) probeNodes(ctx context.Context, t *target) error {
 
 // isSameFolder reports whether t is the folder of the settings was, under whatever name. A copy is
 // not, because it lacks the latest uploads. In doubt the answer is no, as for a move.
-func (s *Shipper) isSameFolder(ctx context.Context, t *target, was catalog.Backup) bool {
+func (pr *prober) isSameFolder(ctx context.Context, t *target, was catalog.Backup) bool {
 	if was.IsZero() || t.settings.Timeline != was.Timeline {
 		return false
 	}
@@ -139,23 +138,23 @@ func (s *Shipper) isSameFolder(ctx context.Context, t *target, was catalog.Backu
 		return false
 	}
 
-	err := s.withProbeObject(ctx, t, func(key string) error {
+	err := pr.withProbeObject(ctx, t, func(key string) error {
 		ctx, cancel := context.WithTimeout(ctx, reachTimeout)
 		defer cancel()
 		look := func(ctx context.Context, former *target, _ map[wire.ClusterID]foundTimeline) error {
-			_, err := fetch(ctx, former.bucket, key, 0, int64(len(key)))
+			_, err := Fetch(ctx, former.bucket, key, 0, int64(len(key)))
 			return err
 		}
-		return s.readTimelines(ctx, was, shipInterval, look)
+		return pr.readTimelines(ctx, was, shipInterval, look)
 	})
 	return err == nil
 }
 
-func (s *Shipper) serveProbe(ctx context.Context, _ flotilla.NodeID, p probe) (peerrpc.None, error) {
-	t, err := s.open(p.Settings)
+func (pr *prober) serveProbe(ctx context.Context, _ flotilla.NodeID, p probe) (peerrpc.None, error) {
+	t, err := pr.open(p.Settings)
 	if err == nil {
 		defer t.close()
-		err = s.checkOutsideData(p.Settings.To)
+		err = pr.checkOutsideData(p.Settings.To)
 	}
 	if err == nil {
 		err = probeLocally(ctx, t, p.Key)
@@ -167,11 +166,11 @@ func (s *Shipper) serveProbe(ctx context.Context, _ flotilla.NodeID, p probe) (p
 }
 
 // checkOutsideData refuses a location that would be lost together with this node's data directory.
-func (s *Shipper) checkOutsideData(location string) error {
+func (pr *prober) checkOutsideData(location string) error {
 	if bucket.IsS3(location) {
 		return nil
 	}
-	data, err := os.Stat(s.dir)
+	data, err := os.Stat(pr.dir)
 	if err != nil {
 		return err
 	}
@@ -181,7 +180,7 @@ func (s *Shipper) checkOutsideData(location string) error {
 			path = target
 		}
 		if info, err := os.Stat(path); err == nil && os.SameFile(info, data) {
-			return fmt.Errorf("it is inside the data directory %s, and would be lost with it", s.dir)
+			return fmt.Errorf("it is inside the data directory %s, and would be lost with it", pr.dir)
 		}
 	}
 	return nil
@@ -195,7 +194,7 @@ func probeLocally(ctx context.Context, t *target, writtenKey string) error {
 	if err := t.bucket.Put(ctx, own, strings.NewReader(own)); err != nil {
 		return err
 	}
-	content, err := fetch(ctx, t.bucket, writtenKey, 0, int64(len(writtenKey)))
+	content, err := Fetch(ctx, t.bucket, writtenKey, 0, int64(len(writtenKey)))
 	if errors.Is(err, bucket.ErrMissing) || err == nil && !bytes.Equal(content, []byte(writtenKey)) {
 		err = errors.New("it does not see what another node has written there")
 	}

@@ -27,7 +27,7 @@ func TestEmptiedDirectoryIsNotTakenForTheOldOne(t *testing.T) {
 				c.setBucketUp(false)
 				expectRefusal := func() {
 					t.Helper()
-					err := c.nodes[1].Configure(t.Context(), catalog.Backup{To: c.source.URL + "/"})
+					err := c.nodes[1].configurer.Configure(t.Context(), catalog.Backup{To: c.source.URL + "/"})
 					left, _ := os.ReadDir(c.source.URL)
 					if err == nil || !strings.Contains(err.Error(), "--anew") || len(left) > 0 {
 						t.Fatalf("the command gives %v, and leaves %v", err, left)
@@ -61,7 +61,7 @@ func TestEmptiedDirectoryIsTakenOnlyAnew(t *testing.T) {
 		for _, path := range visible {
 			check(t, os.RemoveAll(path))
 		}
-		if err := c.nodes[1].Configure(t.Context(), catalog.Backup{To: c.source.URL}); err == nil {
+		if err := c.nodes[1].configurer.Configure(t.Context(), catalog.Backup{To: c.source.URL}); err == nil {
 			t.Error("the directory is taken for the old one")
 		}
 		c.configure(catalog.Backup{Series: 1})
@@ -75,7 +75,7 @@ func TestCopyOfTheDirectoryIsTakenForTheOldOne(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")
 		check(t, os.Remove(filepath.Join(c.source.URL, ".partial")))
-		check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{To: c.source.URL}))
+		check(t, c.nodes[1].configurer.Configure(t.Context(), catalog.Backup{To: c.source.URL}))
 		c.expect("a", Moment{}, c.putAndShip(g, "1"))
 	})
 }

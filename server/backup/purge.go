@@ -141,7 +141,7 @@ type purgeable struct {
 func (r *Reader) findPurgeable(ctx context.Context, ids []wire.GroupID) (purgeable, error) {
 	found := purgeable{packs: map[string]bucket.Object{}}
 	r.ignoresSortedUpTo = true // A pack that is sorted may still be there.
-	err := r.eachKeyspace(ctx, "", wholeHistory, func(history *keyspaceHistory) error {
+	err := r.eachKeyspace(ctx, "", wholeHistory, func(history *History) error {
 		for _, p := range history.pieces {
 			if !slices.Contains(ids, p.Group) {
 				break // All pieces of a history have the same group.

@@ -39,7 +39,7 @@ func TestRecoveryExpectsNothingOfAPurgedKeyspace(t *testing.T) {
 		if marks[deleted].To != 0 || marks[kept].Seen == 0 {
 			t.Errorf("after the purge of group %d, the watermarks are %+v", deleted, marks)
 		}
-		result, err := c.nodes[1].Compare(t.Context(), ops.BackupLocation{}, []ops.Remains{{Group: deleted, Keyspace: "a"}})
+		result, err := c.nodes[1].comparer.Compare(t.Context(), ops.BackupLocation{}, []ops.Remains{{Group: deleted, Keyspace: "a"}})
 		check(t, err)
 		if found := result.Copies[deleted]; found.Ahead {
 			t.Errorf("a recovery would wait for %+v", found)

@@ -68,10 +68,10 @@ type Source struct {
 //  2. readPieces downloads and decodes the pieces that the caller has chosen from a history.
 type Reader struct {
 	bucket bucket.Bucket
-	// timeline is the history of the cluster that is read. timelineID is its id, which appears in
+	// found is the history of the cluster that is read. timelineID is its id, which appears in
 	// the keys and in the objects. marker is the object with the cluster's name, which is fetched
 	// to test whether the bucket responds.
-	timeline   foundTimeline
+	found      foundTimeline
 	timelineID wire.ClusterID
 	marker     bucket.Object
 	identities []age.Identity
@@ -144,9 +144,9 @@ func Open(ctx context.Context, s Source) (_ *Reader, err error) {
 }
 
 func (r *Reader) findCluster(ctx context.Context, s Source) (err error) {
-	r.timeline, err = chooseTimeline(ctx, r.bucket, s)
-	r.timelineID = r.timeline.id
-	r.marker = r.timeline.nameObject
+	r.found, err = chooseTimeline(ctx, r.bucket, s)
+	r.timelineID = r.found.id
+	r.marker = r.found.nameObject
 	return err
 }
 
@@ -161,7 +161,7 @@ func (r *Reader) Close() {
 func (r *Reader) Twin() *Reader {
 	return &Reader{
 		bucket:     r.bucket,
-		timeline:   r.timeline,
+		found:      r.found,
 		timelineID: r.timelineID,
 		marker:     r.marker,
 		identities: r.identities,
@@ -176,7 +176,7 @@ func (r *Reader) Twin() *Reader {
 }
 
 // Cluster returns the id of the cluster whose backup this is.
-func (r *Reader) Cluster() wire.ClusterID { return r.timeline.cluster }
+func (r *Reader) Cluster() wire.ClusterID { return r.found.cluster }
 
 // Timeline returns the id of the timeline that is read, in hexadecimal.
 func (r *Reader) Timeline() string { return r.timelineID.String() }
@@ -184,7 +184,7 @@ func (r *Reader) Timeline() string { return r.timelineID.String() }
 // eachKeyspace calls visit with the history of each group that has had the given name, or of all
 // groups if name is empty. It reads the packs before the folders, so a section that moves meanwhile
 // is seen twice instead of being missed.
-func (r *Reader) eachKeyspace(ctx context.Context, name string, need scope, visit func(*keyspaceHistory) error) error {
+func (r *Reader) eachKeyspace(ctx context.Context, name string, need scope, visit func(*History) error) error {
 	packs, err := r.readPacks(ctx)
 	if err != nil {
 		return err
@@ -199,11 +199,11 @@ func (r *Reader) eachWithPacks(
 	name string,
 	need scope,
 	packs []bucket.Object,
-	visit func(*keyspaceHistory) error,
+	visit func(*History) error,
 ) error {
 	packed, ends := r.piecesIn(packs, name), r.newSortedUpToCheck(name)
 	// visitWhole adds the sections in packs to a history, and visits it unless it stays empty.
-	visitWhole := func(id records.HistoryID, history *keyspaceHistory) error {
+	visitWhole := func(id records.HistoryID, history *History) error {
 		history.pieces = append(history.pieces, packed[id]...)
 		delete(packed, id)
 		if err := ends.complete(ctx, id, history); err != nil || len(history.pieces) == 0 {
@@ -211,18 +211,18 @@ func (r *Reader) eachWithPacks(
 		}
 		return visit(history)
 	}
-	err := r.eachSorted(ctx, name, need, func(history *keyspaceHistory) error {
+	err := r.eachSorted(ctx, name, need, func(history *History) error {
 		return visitWhole(history.id(), history)
 	})
 	// The groups that are left have sections only in packs, above the floor or else below it.
 	for id := range packed {
 		if err == nil {
-			err = visitWhole(id, &keyspaceHistory{})
+			err = visitWhole(id, &History{})
 		}
 	}
 	for id := range ends.unseen {
 		if err == nil {
-			err = visitWhole(id, &keyspaceHistory{})
+			err = visitWhole(id, &History{})
 		}
 	}
 	return err
@@ -334,7 +334,7 @@ func (r *Reader) unreadableSince(ms int64) error {
 }
 
 func (r *Reader) fetch(ctx context.Context, key string, offset, length int64) ([]byte, error) {
-	return fetch(ctx, r.bucket, key, offset, length)
+	return Fetch(ctx, r.bucket, key, offset, length)
 }
 
 // indexOf downloads the index of an object, and returns the sections that it lists.

@@ -26,14 +26,14 @@ import (
 // historiesAt returns the histories of a name, or of all names if it is empty, with all pieces that
 // a restore to m needs. They are sorted by name and group id. need says whether the inventory
 // may be used, and r.usedInventory says afterwards whether it was.
-func (r *Reader) historiesAt(ctx context.Context, name string, m Moment, need scope) ([]*keyspaceHistory, error) {
+func (r *Reader) historiesAt(ctx context.Context, name string, m Moment, need scope) ([]*History, error) {
 	r.usedInventory = false
 	histories, err := r.historiesFor(ctx, name, need)
 	if err != nil || !r.usedInventory || m == (Moment{}) {
 		return histories, err
 	}
 
-	byName, toList := map[string][]*keyspaceHistory{}, map[string]bool{}
+	byName, toList := map[string][]*History{}, map[string]bool{}
 	for _, history := range histories {
 		id := history.id()
 		byName[id.Name] = append(byName[id.Name], history)
@@ -48,7 +48,7 @@ func (r *Reader) historiesAt(ctx context.Context, name string, m Moment, need sc
 	}
 
 	names := slices.Sorted(maps.Keys(byName))
-	found := make([][]*keyspaceHistory, len(names))
+	found := make([][]*History, len(names))
 	err = listConcurrently(ctx, len(names), fetchesAtOnce, func(ctx context.Context, i int) (err error) {
 		found[i] = byName[names[i]]
 		if toList[names[i]] {
@@ -60,8 +60,8 @@ func (r *Reader) historiesAt(ctx context.Context, name string, m Moment, need sc
 }
 
 // historiesFor collects the histories that eachKeyspace finds, sorted by name and group id.
-func (r *Reader) historiesFor(ctx context.Context, name string, need scope) (histories []*keyspaceHistory, err error) {
-	err = r.eachKeyspace(ctx, name, need, func(history *keyspaceHistory) error {
+func (r *Reader) historiesFor(ctx context.Context, name string, need scope) (histories []*History, err error) {
+	err = r.eachKeyspace(ctx, name, need, func(history *History) error {
 		histories = append(histories, history)
 		return nil
 	})
@@ -71,7 +71,7 @@ func (r *Reader) historiesFor(ctx context.Context, name string, need scope) (his
 
 // foldersSeemShort reports whether one request lists the folder of the keyspace with the longest
 // log. Its folder is probably the longest too.
-func (r *Reader) foldersSeemShort(ctx context.Context, histories []*keyspaceHistory) bool {
+func (r *Reader) foldersSeemShort(ctx context.Context, histories []*History) bool {
 	var furthest piece
 	for _, history := range histories {
 		for _, p := range history.pieces {
@@ -86,14 +86,14 @@ func (r *Reader) foldersSeemShort(ctx context.Context, histories []*keyspaceHist
 
 // listFor returns the histories of one name with all pieces that a restore to m needs.
 // known are its histories by the inventory and the packs.
-func (r *Reader) listFor(ctx context.Context, known []*keyspaceHistory, m Moment) ([]*keyspaceHistory, error) {
+func (r *Reader) listFor(ctx context.Context, known []*History, m Moment) ([]*History, error) {
 	name := known[0].id().Name
 	listed, isShort := r.listIfShort(ctx, name)
 	if isShort {
 		return withPackedPieces(listed, known), nil
 	}
 
-	isDisordered := func(history *keyspaceHistory) bool { return r.disordered[history.id()] }
+	isDisordered := func(history *History) bool { return r.disordered[history.id()] }
 	if !slices.ContainsFunc(known, isDisordered) {
 		found, err := r.listAround(ctx, known, m)
 		if !errors.Is(err, errNoWindow) {
@@ -104,12 +104,12 @@ func (r *Reader) listFor(ctx context.Context, known []*keyspaceHistory, m Moment
 	return withPackedPieces(listed, known), err
 }
 
-func (history *keyspaceHistory) id() records.HistoryID {
+func (history *History) id() records.HistoryID {
 	return records.HistoryID{Name: history.pieces[0].Name, Group: history.pieces[0].Group}
 }
 
 // beginsBefore reports whether the history has a base from which m is reached.
-func (history *keyspaceHistory) beginsBefore(m Moment) bool {
+func (history *History) beginsBefore(m Moment) bool {
 	return slices.ContainsFunc(history.pieces, m.isReachedFrom)
 }
 
@@ -124,7 +124,7 @@ func (m Moment) isReachedFrom(p piece) bool {
 
 // withPackedPieces returns the histories that the listed objects form with the sections of packs in
 // known. Those sections are kept, because packs must be read before folders.
-func withPackedPieces(listed []piece, known []*keyspaceHistory) []*keyspaceHistory {
+func withPackedPieces(listed []piece, known []*History) []*History {
 	byID := map[records.HistoryID][]piece{}
 	for _, p := range listed {
 		id := records.HistoryID{Name: p.Name, Group: p.Group}
@@ -138,9 +138,9 @@ func withPackedPieces(listed []piece, known []*keyspaceHistory) []*keyspaceHisto
 		}
 	}
 
-	var histories []*keyspaceHistory
+	var histories []*History
 	for _, pieces := range byID {
-		histories = append(histories, &keyspaceHistory{pieces})
+		histories = append(histories, &History{pieces})
 	}
 	slices.SortFunc(histories, compareIDs)
 	return histories
@@ -159,7 +159,7 @@ func (r *Reader) listFolders(ctx context.Context, names []string) ([]piece, erro
 func (r *Reader) listPieces(ctx context.Context, prefixes []string) ([]piece, error) {
 	found := make([][]piece, len(prefixes))
 	err := listConcurrently(ctx, len(prefixes), fetchesAtOnce, func(ctx context.Context, i int) error {
-		return eachHistory(ctx, r.bucket, r.timelineID, prefixes[i], func(history *keyspaceHistory) error {
+		return eachHistory(ctx, r.bucket, r.timelineID, prefixes[i], func(history *History) error {
 			found[i] = append(found[i], history.pieces...)
 			return nil
 		})

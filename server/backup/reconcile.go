@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"flotilla/catalog"
@@ -50,37 +51,47 @@ func reconciliationOf(view *catalog.View) reconciliation {
 	return reconciliation{backupLocationOf(view.Backup()), view.Recovery().Index}
 }
 
+// Reconciler checks the folder against a recovered catalog.
+type Reconciler struct {
+	*Node
+	forks *forkDetector
+	// reconciled holds the last reconciliation that has succeeded.
+	reconciled atomic.Value
+}
+
 // isReconciled reports whether group 0 was never recovered, or this node knows that the folder
 // agrees with the last recovery.
-func (s *Shipper) isReconciled(view *catalog.View) bool {
-	return view.Recovery().Index == 0 || s.reconciled.Load() == reconciliationOf(view)
+func (c *Reconciler) isReconciled(view *catalog.View) bool {
+	return view.Recovery().Index == 0 || c.reconciled.Load() == reconciliationOf(view)
 }
 
 // reconcile compares the folder with each recovery in view for which the folder has no marker yet.
 // If they agree, it stores the marker. If it finds the effect of a lost change, it only records a
 // description of that evidence, in historyState.Fork. The shipper's next round of work then acts on
 // it.
-func (s *Shipper) reconcile(ctx context.Context, t *target, view *catalog.View) error {
+func (c *Reconciler) reconcile(ctx context.Context, t *target, view *catalog.View) error {
 	r := view.Recovery()
 	unchecked, _, err := uncheckedForks(ctx, t.bucket, t.timelineID, r.Forks)
 	if err != nil {
 		return err
 	}
 	if len(unchecked) == 0 {
-		s.reconciled.Store(reconciliationOf(view))
+		c.reconciled.Store(reconciliationOf(view))
 		return nil
 	}
 
-	evidence, err := t.findLostChanges(ctx, view, unchecked)
+	folder := t.reader()
+	defer c.indexes.share(folder)()
+	evidence, err := findLostChanges(ctx, folder, view, unchecked)
 	if err != nil || evidence != "" {
-		s.mergeHistoryState(historyState{Series: t.settings.Series, Fork: evidence})
+		c.forks.mergeHistoryState(historyState{Series: t.settings.Series, Fork: evidence})
 		return err
 	}
 
 	key := records.ReconciledKey(t.timelineID, r.Epoch)
 	err = t.bucket.Put(ctx, key, strings.NewReader(formatTime(time.Now().UnixMilli())))
 	if err == nil {
-		s.reconciled.Store(reconciliationOf(view))
+		c.reconciled.Store(reconciliationOf(view))
 	}
 	return err
 }
@@ -138,7 +149,7 @@ func wasLeftAfterRevert(ctx context.Context, b bucket.Bucket, timeline wire.Clus
 // gonenodes.go), or any marker of a recovery that view does not know. The node is then one of the
 // lost nodes, and reaches no survivor. It must not ship into the survivors' folder. Nor must it
 // begin a new timeline, because a restore would take that timeline for the latest.
-func (t *target) checkNotShutOut(ctx context.Context, view *catalog.View, self wire.NodeID) error {
+func checkNotShutOut(ctx context.Context, t *target, view *catalog.View, self wire.NodeID) error {
 	for o, err := range t.bucket.List(ctx, records.RecoveriesFolder(t.timelineID)) {
 		if err != nil {
 			return err
@@ -153,19 +164,18 @@ func (t *target) checkNotShutOut(ctx context.Context, view *catalog.View, self w
 
 // findLostChanges looks for a piece in the folder that stems from a change which was lost at one of
 // forks. It returns a description of the first such piece, or "" if there is none.
-func (t *target) findLostChanges(
+func findLostChanges(
 	ctx context.Context,
+	r *Reader,
 	view *catalog.View,
 	forks []catalog.Fork,
 ) (found string, _ error) {
-	r := readerOf(t.bucket, t.timelineID)
-	defer t.comparisons.share(r)()
 	a, err := r.readAccount(ctx, aboutGroups)
 	if err != nil {
 		return "", err
 	}
 
-	visit := func(history *keyspaceHistory) error {
+	visit := func(history *History) error {
 		for _, p := range history.pieces {
 			for _, f := range forks {
 				found = cmp.Or(found, lostAt(f, view, p.Extent))
@@ -212,13 +222,13 @@ func lostAt(f catalog.Fork, view *catalog.View, e records.Extent) string {
 // writes from 101 to 120.
 //
 // It reads the backup at the location named, or the cluster's own if that is zero.
-func (s *Shipper) PrepareRecovery(
+func (h *RecoveryHandler) PrepareRecovery(
 	ctx context.Context,
 	named ops.BackupLocation,
 	id wire.GroupID,
 	keptUpTo wire.Index,
 ) (newTimeline bool, _ error) {
-	settings := s.host.View().Backup()
+	settings := h.host.View().Backup()
 	if settings.IsZero() {
 		return false, nil
 	}
@@ -229,10 +239,10 @@ func (s *Shipper) PrepareRecovery(
 			why,
 		)}
 	}
-	g, _ := s.host.View().FindGroup(id)
-	left := survivors{group: id, name: g.Name, nodes: s.reachedMembers(&g)}
-	c, copies, err := s.compare(ctx, named, []survivors{left})
-	shipped, _, _ := s.tracker.position(id)
+	g, _ := h.host.View().FindGroup(id)
+	left := survivors{group: id, name: g.Name, nodes: h.reachedMembers(&g)}
+	c, copies, err := h.comparer.compare(ctx, named, []survivors{left})
+	shipped, _, _ := h.positions.position(id)
 	found := copies[id]
 	// found is the backup's copy of the group, and shipped is how far this node knows the group to
 	// be uploaded. The timeline can continue if the copy belongs to an earlier timeline. It can
@@ -244,7 +254,7 @@ func (s *Shipper) PrepareRecovery(
 		return false, nil
 	}
 
-	t, err := s.open(settings)
+	t, err := h.open(settings)
 	if err != nil {
 		return false, refusal(err)
 	}
@@ -252,8 +262,8 @@ func (s *Shipper) PrepareRecovery(
 
 	// beginTimeline may fail at the bucket after it has changed the catalog. That must not hold up
 	// the recovery, so only check whether the catalog has the new timeline.
-	err = s.beginTimeline(ctx, *t.withCheck(s.awaitFolder), records.NextTimelineID(t.timelineID))
-	if backupLocationOf(s.host.View().Backup()) == backupLocationOf(settings) {
+	err = h.registry.beginTimeline(ctx, *t.withCheck(h.heartbeats.awaitFolder), records.NextTimelineID(t.timelineID))
+	if backupLocationOf(h.host.View().Backup()) == backupLocationOf(settings) {
 		return false, refusal(cmp.Or(err, errors.New("its settings have just changed")))
 	}
 	return true, nil

@@ -116,14 +116,14 @@ func newLostCluster(c *cluster) *lostCluster {
 	c.wait(2 * shipInterval)
 	target, err := s.open(s.host.View().Backup())
 	check(c.t, err)
-	_, err = applyRetention(ctx, target, s.host.View, retentionTime{time.Now(), time.Now()})
+	_, err = c.retainAt(s, target, retentionTime{time.Now(), time.Now()})
 	check(c.t, err)
 	c.killAll()
 	return x
 }
 
 func (x *lostCluster) pieces(name string, k records.Kind) []piece {
-	histories, err := x.reader().histories(x.t.Context(), name)
+	histories, err := historiesNamed(x.t.Context(), x.reader(), name)
 	check(x.t, err)
 	return histories[0].ofKind(k)
 }
@@ -510,7 +510,7 @@ func (b *faultyBucket) Get(ctx context.Context, key string, offset, length int64
 	if b.respond == nil {
 		return b.Bucket.Get(ctx, key, offset, length)
 	}
-	body, err := fetch(ctx, b.Bucket, key, offset, length)
+	body, err := Fetch(ctx, b.Bucket, key, offset, length)
 	if err != nil {
 		return nil, err
 	}

@@ -31,6 +31,9 @@ var takeOverService = peerrpc.NewService("backup.standin", peerrpc.Record[gossip
 // (Baseless). Such a result is also the list of work for the group's leader. That node ships the
 // missing parts again, in refill, and removes them from its copy of the result.
 type audits struct {
+	*Node
+	positions *Positions
+
 	// wanted is set to ask for an audit, and is acted on while this node leads group 0. losses
 	// counts how often an audit has found a group incomplete that was complete before.
 	wanted atomic.Bool
@@ -62,12 +65,9 @@ func (r *auditResult) asksForWork() bool { return r.Baseless || len(r.Holes) > 0
 
 // reportDamage notes that a piece is damaged. If that is new, it asks for an audit, in which the
 // piece counts as missing.
-func (t *target) reportDamage(id pieceID) {
-	if t.audits == nil {
-		return
-	}
-	if _, known := t.audits.damaged.LoadOrStore(id, nil); !known {
-		t.audits.wanted.Store(true)
+func (a *audits) reportDamage(id pieceID) {
+	if _, known := a.damaged.LoadOrStore(id, nil); !known {
+		a.wanted.Store(true)
 	}
 }
 
@@ -130,6 +130,14 @@ func (a *audits) forget(gone func(flotilla.GroupID) bool) {
 	maps.DeleteFunc(a.failed, func(g flotilla.GroupID, _ time.Time) bool { return gone(g) })
 }
 
+// forgetAll drops all results.
+func (a *audits) forgetAll() { a.forget(func(flotilla.GroupID) bool { return true }) }
+
+// request asks the coordinator to audit a series.
+func (a *audits) request(ctx context.Context, series uint64) {
+	a.broadcastAuditMessage(ctx, auditMessage{Series: series, Wanted: true})
+}
+
 // setIncomplete records the groups that an audit has found incomplete, and reports whether any of
 // them is new.
 func (a *audits) setIncomplete(names []string) (changed bool) {
@@ -174,13 +182,13 @@ func abbreviateNames(names []string) string {
 // refill ships again what an audit has found missing of one keyspace, which the parameter due
 // describes. It adds the missing commands to p if the log still has them, and otherwise adds a
 // base. p is the pack, the next object that this node uploads.
-func (s *Shipper) refill(p *pack, t *target, due dueKeyspace) error {
-	result := s.audits.of(due.group.ID)
-	at, known, _ := s.tracker.position(due.group.ID)
+func (pk *packer) refill(p *pack, t *target, due dueKeyspace) error {
+	result := pk.audits.of(due.group.ID)
+	at, known, _ := pk.positions.position(due.group.ID)
 	if !known || !result.asksForWork() {
 		return nil
 	}
-	defer func() { s.audits.setResult(*result) }()
+	defer func() { pk.audits.setResult(*result) }()
 
 	// A hole is a range of log indexes (From, To] that the bucket lacks. Fill the holes in order,
 	// until this keyspace has used its share of the pack, which is when p.bytesLeft has come down
@@ -193,7 +201,7 @@ func (s *Shipper) refill(p *pack, t *target, due dueKeyspace) error {
 		}
 
 		h := &result.Holes[0]
-		commands, last, err := s.host.Group(at.Group).Commands(h.From, h.To, p.bytesLeft-bytesForOthers)
+		commands, last, err := pk.host.Group(at.Group).Commands(h.From, h.To, p.bytesLeft-bytesForOthers)
 		// The log cannot fill this hole if it lacks the commands, or if they lack the timestamps by
 		// which a restore finds a point in time. Drop the hole. h.Needed says that no base follows
 		// the hole. The newest state then cannot be restored, so ship a base instead.
@@ -224,7 +232,7 @@ func (s *Shipper) refill(p *pack, t *target, due dueKeyspace) error {
 		// The piece carries its parent hash, which is the hash of the log entry just before it. The
 		// keyspace's position does not move, because the hole lies before it.
 		content := encodeChanges(&e, commands, nil)
-		if err := p.AddSmall(e, tiesOfChanges(s.parentHashAt(e.Group, e.From), commands), content); err != nil {
+		if err := p.AddSmall(e, tiesOfChanges(pk.parentHashAt(e.Group, e.From), commands), content); err != nil {
 			return err
 		}
 		p.bytesLeft = p.bytesLeft - len(content)
@@ -235,7 +243,7 @@ func (s *Shipper) refill(p *pack, t *target, due dueKeyspace) error {
 	// base before the audit, and at.BaseAt that of the newest base now.
 	result.Baseless = result.Baseless && at.BaseAt <= result.BaseAt
 	if result.Baseless {
-		return s.addBase(p, t, due, at, keepPosition)
+		return pk.addBase(p, t, due, at, keepPosition)
 	}
 	return nil
 }
@@ -244,15 +252,15 @@ func (s *Shipper) refill(p *pack, t *target, due dueKeyspace) error {
 // reports whether one has agreed. It is for a leader that lacks those commands, for example because
 // it was just rebuilt from a snapshot. The leader could start again from a new base, but that would
 // leave a gap in the backup's history.
-func (s *Shipper) findTakeOver(t *target, due dueKeyspace, at position) bool {
-	ctx, cancel := context.WithTimeout(s.ctx, gossipTimeout)
+func (pk *packer) findTakeOver(t *target, due dueKeyspace, at position) bool {
+	ctx, cancel := context.WithTimeout(pk.ctx, gossipTimeout)
 	defer cancel()
 	request := gossip{Series: t.settings.Series, Positions: []position{at}}
-	for a := range takeOverService.Each(ctx, s.host, s.reachedMembers(&due.group), request) {
+	for a := range takeOverService.Each(ctx, pk.host, pk.reachedMembers(&due.group), request) {
 		if a.Err == nil {
 			// A peer also agrees if it knows that those commands are shipped already. This node's
 			// position is then outdated, so fetch the peers' positions.
-			s.fetchPositions(ctx, t, []flotilla.GroupID{at.Group})
+			pk.positions.fetchPositions(ctx, t, []flotilla.GroupID{at.Group})
 			return true
 		}
 	}
@@ -262,29 +270,29 @@ func (s *Shipper) findTakeOver(t *target, due dueKeyspace, at position) bool {
 // serveTakeOver answers findTakeOver. g carries the leader's position of one keyspace. A position
 // is valid only within its series, which is one run of the backup with one location and one set of
 // keys. So the request is refused unless both nodes are in the same series.
-func (s *Shipper) serveTakeOver(_ context.Context, _ flotilla.NodeID, g gossip) (none peerrpc.None, _ error) {
+func (pk *packer) serveTakeOver(_ context.Context, _ flotilla.NodeID, g gossip) (none peerrpc.None, _ error) {
 	refusal := &flotilla.Error{Code: flotilla.CodeConflict, Detail: "the replica here lacks those commands too"}
-	if g.Series != s.syncSeries() || len(g.Positions) != 1 {
+	if g.Series != pk.positions.syncSeries() || len(g.Positions) != 1 {
 		return none, refusal
 	}
 
-	s.tracker.merge(g.Series, g.Positions)
-	at, _, _ := s.tracker.position(g.Positions[0].Group)
+	pk.positions.merge(g.Series, g.Positions)
+	at, _, _ := pk.positions.position(g.Positions[0].Group)
 	// The leader's position is outdated, and those commands are shipped already.
 	if at.Index > g.Positions[0].Index {
 		return none, nil
 	}
 
-	m := s.node.Store().Lookup(at.Group)
+	m := pk.keyspaces.Store().Lookup(at.Group)
 	if m == nil {
 		return none, refusal
 	}
 
 	latest, _ := m.Latest()
 	// Read a little, to see whether the log here continues from the position.
-	if _, last, err := s.host.Group(at.Group).Commands(at.Index, latest, 1); err != nil || last == at.Index {
+	if _, last, err := pk.host.Group(at.Group).Commands(at.Index, latest, 1); err != nil || last == at.Index {
 		return none, refusal
 	}
-	s.tracker.takeOver(at.Group, time.Now().UnixMilli())
+	pk.positions.takeOver(at.Group, time.Now().UnixMilli())
 	return none, nil
 }

@@ -30,7 +30,7 @@ func (t *tracker) rekey(series uint64) {
 			delete(t.positions, g)
 		}
 	}
-	t.series = series
+	t.ofSeries = series
 	t.counts.changes++
 }
 

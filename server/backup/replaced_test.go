@@ -26,7 +26,7 @@ import (
 func (c *cluster) replace(s *Shipper, name string, from flotilla.GroupID) flotilla.Imported {
 	c.t.Helper()
 	var saved bytes.Buffer
-	check(c.t, s.node.Store().Lookup(from).WriteState(&saved))
+	check(c.t, s.keyspaces.Store().Lookup(from).WriteState(&saved))
 	made, err := s.host.Admin().RestoreKeyspace(
 		c.t.Context(),
 		name,
@@ -41,7 +41,7 @@ func (c *cluster) replace(s *Shipper, name string, from flotilla.GroupID) flotil
 func (c *cluster) write(s *Shipper, g flotilla.GroupID, command []byte) error {
 	ctx, cancel := context.WithTimeout(c.t.Context(), 10*time.Second)
 	defer cancel()
-	result, err := s.node.Propose(ctx, s.host.Group(g), command)
+	result, err := s.keyspaces.Propose(ctx, s.host.Group(g), command)
 	if err == nil {
 		_, err = mvccwire.ReadAnswer(result.Value)
 	}
@@ -111,7 +111,7 @@ func TestRetiredKeyspaceThatHasItsNameTakesWrites(t *testing.T) {
 }
 
 func warnsOfReplaced(s *Shipper) bool {
-	return slices.ContainsFunc(s.node.Findings(), func(f protocol.Finding) bool {
+	return slices.ContainsFunc(s.keyspaces.Findings(), func(f protocol.Finding) bool {
 		return f.Code == "replaced_kept" && strings.Contains(f.Text, "a-replaced-")
 	})
 }
@@ -137,7 +137,7 @@ func TestReplacedKeyspaceGoesAfterADay(t *testing.T) {
 		c.wait(2 * time.Minute)
 		s := c.nodes[1]
 		if !isDeleted(s.host.View(), old) ||
-			s.node.Store().Lookup(old) != nil ||
+			s.keyspaces.Store().Lookup(old) != nil ||
 			s.host.View().NameOf(made.Group) != "a" {
 			t.Errorf("after a day there are %v", s.host.View().Keyspaces())
 		}
@@ -174,14 +174,14 @@ func TestWritesOfAMajorityThatMissesARestoreAreKept(t *testing.T) {
 			t.Fatal("the only keyspace with an acknowledged write has expired")
 		}
 
-		copied, err := c.leader(old).node.Lifecycle().Copy(t.Context(), c.leader(old).host.View().NameOf(old), "rescued", 0)
+		copied, err := c.leader(old).keyspaces.Lifecycle().Copy(t.Context(), c.leader(old).host.View().NameOf(old), "rescued", 0)
 		if err != nil || copied.Revision != 2 {
 			t.Errorf("its copy is %+v, %v", copied, err)
 		}
 
 		for id, s := range c.nodes {
 			if !warnsOfReplaced(s) {
-				t.Errorf("node %d finds only %v", id, s.node.Findings())
+				t.Errorf("node %d finds only %v", id, s.keyspaces.Findings())
 			}
 		}
 

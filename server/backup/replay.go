@@ -205,7 +205,7 @@ func (a *account) restore(ctx context.Context, name string, m Moment) (*State, e
 
 // vanishedError says that the bucket has lost the last keyspace of a name. earlier are the
 // histories of those before it.
-func vanishedError(name string, earlier []*keyspaceHistory) error {
+func vanishedError(name string, earlier []*History) error {
 	err := fmt.Errorf("%w: the objects of the keyspace that was last called %s were uploaded, but are missing",
 		ErrNoMoment, name)
 	if c, noChain := chooseChain(earlier, Moment{}); noChain == nil {
@@ -215,7 +215,7 @@ func vanishedError(name string, earlier []*keyspaceHistory) error {
 }
 
 // planKeyspace chooses the chain that leads to m, given the histories of one name, oldest first.
-func (a *account) planKeyspace(ctx context.Context, histories []*keyspaceHistory, m Moment) (keyspaceSource, error) {
+func (a *account) planKeyspace(ctx context.Context, histories []*History, m Moment) (keyspaceSource, error) {
 	// Refuse pieces that two different clusters have written.
 	histories, err := a.unmixedUpTo(ctx, histories, m)
 	if err != nil {
@@ -236,7 +236,7 @@ func (a *account) planKeyspace(ctx context.Context, histories []*keyspaceHistory
 // checkLostRevision fails if m is a revision, and a later keyspace than that of c may have had it
 // in objects that are lost. A revision stands for the last keyspace of the name that has had it,
 // and one that is created again goes through the same revisions.
-func (a *account) checkLostRevision(histories []*keyspaceHistory, c chain, m Moment) error {
+func (a *account) checkLostRevision(histories []*History, c chain, m Moment) error {
 	if !m.Time.IsZero() || m.Revision == 0 {
 		return nil
 	}
@@ -254,7 +254,7 @@ func (a *account) checkLostRevision(histories []*keyspaceHistory, c chain, m Mom
 
 // mayHaveLostRevision reports whether a history that does not reach a revision has lost objects on
 // that side.
-func (a *account) mayHaveLostRevision(history *keyspaceHistory, revision int64) bool {
+func (a *account) mayHaveLostRevision(history *History, revision int64) bool {
 	bases, changes := history.ofKind(records.KindBase), history.ofKind(records.KindChanges)
 	switch {
 	case a.vanished[history.id()]:

@@ -19,6 +19,16 @@ import (
 	"flotilla/server/backup/internal/storage"
 )
 
+// reporter turns the state of the other jobs into status, findings and metrics.
+type reporter struct {
+	*Node
+	positions     *Positions
+	heartbeats    *heartbeats
+	missingWrites *MissingWrites
+	audits        *audits
+	deletions     *deletions
+}
+
 // keyspaceStatus returns how far the backup of keyspace g has come, or nil if there is no backup or
 // this node is not the one to report on it. Normally only the keyspace's leader reports. A replica
 // that knows no leader reports too. Without a leader, only such a report can show a restore that
@@ -31,22 +41,22 @@ import (
 //     those.
 //   - Audits check that the bucket still has every object that a restore needs.
 //   - workErrors has the last error of each kind of work.
-func (s *Shipper) keyspaceStatus(g flotilla.GroupID) *protocol.KeyspaceBackup {
-	defer s.guard.Recover(g, "the status of the backup", nil)
+func (rp *reporter) keyspaceStatus(g flotilla.GroupID) *protocol.KeyspaceBackup {
+	defer rp.guard.Recover(g, "the status of the backup", nil)
 	// syncSeries returns the number of the backup's present settings, which is 0 if there is no
 	// backup.
-	if s.syncSeries() == 0 {
+	if rp.positions.syncSeries() == 0 {
 		return nil
 	}
 
-	group, _ := s.host.View().FindGroup(g)
+	group, _ := rp.host.View().FindGroup(g)
 	// p is how far the keyspace has been shipped, and known says whether p is valid. since is the
 	// time in Unix milliseconds from which this replica has had something unshipped, or 0.
-	p, known, since := s.tracker.position(g)
-	r, here := s.host.Replica(g)
-	reports := r.Leader == s.host.NodeID() || (here && known && r.Leader == wire.NoNode)
+	p, known, since := rp.positions.position(g)
+	r, here := rp.host.Replica(g)
+	reports := r.Leader == rp.host.NodeID() || (here && known && r.Leader == wire.NoNode)
 	// The other keyspaces that are set aside go soon, and a finding says so if they cannot.
-	if !reports || !mustBeStored(s.host.View(), &group) {
+	if !reports || !mustBeStored(rp.host.View(), &group) {
 		return nil
 	}
 
@@ -56,33 +66,33 @@ func (s *Shipper) keyspaceStatus(g flotilla.GroupID) *protocol.KeyspaceBackup {
 	}
 	// Seen is when an audit last found every object that the newest state needs. The status calls
 	// that time Whole.
-	if seen := s.audits.of(g).Seen; seen != 0 {
+	if seen := rp.audits.of(g).Seen; seen != 0 {
 		f.Whole = timeAt(seen)
 	}
 	if !known && since == 0 { // no round has checked the keyspace yet, so make the next one do so
 		since = time.Now().UnixMilli()
-		s.tracker.markPending(g, since)
+		rp.positions.markPending(g, since)
 	}
 
-	if m := s.node.Store().Lookup(g); m != nil && since != 0 {
+	if m := rp.keyspaces.Store().Lookup(g); m != nil && since != 0 {
 		// The backup is behind if its position is unknown, if the replica has applied more than was
 		// shipped, or if the keyspace still needs a full copy (a base).
 		if index, _ := m.Latest(); !known || index > p.Index || p.isMissingBase() {
-			f.Error = s.workErrors.first(workShipping, workBases)
+			f.Error = rp.workErrors.first(workShipping, workBases)
 			if f.Error != "" && known && index > p.Index {
-				since = s.unshippedSince(p, index, since)
+				since = rp.unshippedSince(p, index, since)
 			}
 			f.BehindSeconds = secondsBehind(since)
 		}
 	}
 	if f.BehindSeconds == 0 {
-		if since, found := s.unappliedSince(&r); found {
+		if since, found := rp.unappliedSince(&r); found {
 			f.BehindSeconds = secondsBehind(since)
 		}
 	}
-	if f.Error == "" && !s.audits.of(g).isComplete() {
+	if f.Error == "" && !rp.audits.of(g).isComplete() {
 		f.Error = "the bucket has lost objects, which are shipped again"
-	} else if f.BehindSeconds == 0 && s.audits.hasFailed(g) {
+	} else if f.BehindSeconds == 0 && rp.audits.hasFailed(g) {
 		// The last audit has found objects missing, but they seem to have been shipped again.
 		// Report that only once the backup is up to date. A restore waits for a backup that is
 		// behind only if it has no error, and here it should wait.
@@ -99,12 +109,12 @@ func secondsBehind(since int64) float64 {
 
 // unappliedSince returns the time of the first command that a follower may have acknowledged, and
 // that the replica r has yet to apply.
-func (s *Shipper) unappliedSince(r *flotilla.GroupStatus) (since int64, found bool) {
+func (rp *reporter) unappliedSince(r *flotilla.GroupStatus) (since int64, found bool) {
 	if r.Applied == r.CommitBound {
 		return 0, false
 	}
 	// If the log cannot be read, it was compacted or overwritten since, and r is out of date.
-	_ = s.host.Group(r.ID).ReadLogTail(r.Applied, func(batch []flotilla.Command) error {
+	_ = rp.host.Group(r.ID).ReadLogTail(r.Applied, func(batch []flotilla.Command) error {
 		since = cmp.Or(timeIn(batch[0].Data), time.Now().UnixMilli())
 		found = batch[0].Index <= r.CommitBound
 		return errStopReading
@@ -114,9 +124,9 @@ func (s *Shipper) unappliedSince(r *flotilla.GroupStatus) (since int64, found bo
 
 // unshippedSince returns the time of the first command after the position at, or since if that is
 // earlier. The tracker's time since begins anew at each restart, and so would hide a long outage.
-func (s *Shipper) unshippedSince(at position, latest flotilla.Index, since int64) int64 {
+func (rp *reporter) unshippedSince(at position, latest flotilla.Index, since int64) int64 {
 	const enoughBytes = 1 << 10 // to get past the empty entries of elections
-	commands, _, _ := s.host.Group(at.Group).Commands(at.Index, latest, enoughBytes)
+	commands, _, _ := rp.host.Group(at.Group).Commands(at.Index, latest, enoughBytes)
 	if len(commands) == 0 {
 		return since
 	}
@@ -140,12 +150,12 @@ func IsOverdue(b *protocol.KeyspaceBackup) bool {
 
 // laggingKeyspaces returns the names of the keyspaces led here whose backup is late. worst is the
 // largest lag in seconds, including that of keyspaces that are not late yet.
-func (s *Shipper) laggingKeyspaces() (names []string, worst float64) {
-	for _, id := range s.tracker.pendingGroups() {
-		if f := s.keyspaceStatus(id); f != nil {
+func (rp *reporter) laggingKeyspaces() (names []string, worst float64) {
+	for _, id := range rp.positions.pendingGroups() {
+		if f := rp.keyspaceStatus(id); f != nil {
 			worst = max(worst, f.BehindSeconds)
 			if IsOverdue(f) {
-				g, _ := s.host.View().FindGroup(id)
+				g, _ := rp.host.View().FindGroup(id)
 				names = append(names, g.Name)
 			}
 		}
@@ -154,12 +164,12 @@ func (s *Shipper) laggingKeyspaces() (names []string, worst float64) {
 }
 
 // Findings returns the warnings about the backup, for server.Config.Findings.
-func (s *Shipper) Findings() (list []protocol.Finding) {
-	self := s.host.NodeID()
+func (rp *reporter) Findings() (list []protocol.Finding) {
+	self := rp.host.NodeID()
 	warn := func(kind *findings.Kind, text phrase.Phrase, next phrase.Step) {
 		list = append(list, emit.OnNode(self, kind, text, next))
 	}
-	if names, worst := s.laggingKeyspaces(); len(names) > 0 {
+	if names, worst := rp.laggingKeyspaces(); len(names) > 0 {
 		behind := time.Duration(worst) * time.Second
 		warn(
 			findings.BackupBehind,
@@ -170,14 +180,14 @@ func (s *Shipper) Findings() (list []protocol.Finding) {
 		)
 	}
 
-	if names := s.audits.incompleteGroups(); len(names) > 0 {
+	if names := rp.audits.incompleteGroups(); len(names) > 0 {
 		warn(
 			findings.BackupIncomplete,
 			phrase.Of("the bucket has lost objects, so the backup cannot restore %s", abbreviateNames(names)),
 			phrase.Next("stop_deletions", "find what deletes them, such as a lifecycle rule of the bucket; the nodes upload them again"),
 		)
 	}
-	if names := s.audits.mixedKeyspaces(); len(names) > 0 {
+	if names := rp.audits.mixedKeyspaces(); len(names) > 0 {
 		warn(
 			findings.BackupIncomplete,
 			phrase.Of("the backup mixes two histories, so it cannot restore the latest state of %s", phrase.Keyspaces(names)),
@@ -185,18 +195,18 @@ func (s *Shipper) Findings() (list []protocol.Finding) {
 		)
 	}
 
-	list = append(list, s.deletions.findings(s.host.View())...)
-	list = append(list, s.heartbeatFindings()...)
+	list = append(list, rp.deletions.findings(rp.host.View())...)
+	list = append(list, rp.heartbeats.heartbeatFindings()...)
 
 	// Warn about the bucket's own rules for expiring objects (lifecycle rules), and then about what
 	// an earlier history of the cluster has left in the bucket.
-	if text, next, found := s.audits.lifecycle.Load().describe(); found {
+	if text, next, found := rp.audits.lifecycle.Load().describe(); found {
 		warn(findings.BackupLifecycle, text, next)
 	}
-	if text, next, found := s.describeLeftBehind(s.host.View()); found {
+	if text, next, found := rp.missingWrites.describeLeftBehind(rp.host.View()); found {
 		warn(findings.BackupLeftBehind, text, next)
 	}
-	if why := s.workErrors.first(allWork...); why != "" {
+	if why := rp.workErrors.first(allWork...); why != "" {
 		warn(findings.BackupFailing, phrase.Of("node %d: %s", self, phrase.Detail(why)),
 			phrase.Next("fix_or_move", "fix the cause, or choose another destination with `flotilla backup configure`; the nodes keep trying"))
 	}
@@ -204,20 +214,20 @@ func (s *Shipper) Findings() (list []protocol.Finding) {
 }
 
 // Collectors returns the metrics of the backup.
-func (s *Shipper) Collectors() []prometheus.Collector {
+func (rp *reporter) Collectors() []prometheus.Collector {
 	gauge := func(name, help string, value func() float64) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "flotilla_backup_" + name, Help: help}, value)
 	}
 	oneIf := map[bool]float64{true: 1}
 	return []prometheus.Collector{
 		gauge("configured", "1 if the cluster has a continuous backup.", func() float64 {
-			return oneIf[s.series.Load() != 0]
+			return oneIf[rp.positions.series.Load() != 0]
 		}),
 		gauge(
 			"behind_seconds",
 			"The age of the oldest change that the backup lacks, among the keyspaces led here.",
 			func() float64 {
-				_, worst := s.laggingKeyspaces()
+				_, worst := rp.laggingKeyspaces()
 				return worst
 			},
 		),
@@ -225,29 +235,29 @@ func (s *Shipper) Collectors() []prometheus.Collector {
 			"late_keyspaces",
 			"Keyspaces led here whose backup is a minute behind, or whose first backup has taken 15 minutes.",
 			func() float64 {
-				names, _ := s.laggingKeyspaces()
+				names, _ := rp.laggingKeyspaces()
 				return float64(len(names))
 			},
 		),
 		gauge("failing", "1 while some work of this node for the backup fails.", func() float64 {
-			return oneIf[s.workErrors.any()]
+			return oneIf[rp.workErrors.any()]
 		}),
 		gauge("unguarded", "1 while this node leads group 0 and has stored no heartbeat in the backup for 25 seconds.",
-			func() float64 { return oneIf[s.heartbeatFailure() != nil] }),
+			func() float64 { return oneIf[rp.heartbeats.heartbeatFailure() != nil] }),
 		gauge("incomplete", "Keyspaces and other groups whose newest state the bucket lacked at the last audit, at the leader of group 0.",
 			func() float64 {
-				return float64(len(s.audits.incompleteGroups()) + len(s.audits.mixedKeyspaces()))
+				return float64(len(rp.audits.incompleteGroups()) + len(rp.audits.mixedKeyspaces()))
 			}),
 		prometheus.NewCounterFunc(
 			prometheus.CounterOpts{
 				Name: "flotilla_backup_losses_total",
 				Help: "How often a group was found incomplete in the bucket.",
 			},
-			func() float64 { return float64(s.audits.losses.Load()) },
+			func() float64 { return float64(rp.audits.losses.Load()) },
 		),
 		prometheus.NewCounterFunc(
 			prometheus.CounterOpts{Name: "flotilla_backup_requests_total", Help: "Requests to the backup's bucket."},
-			func() float64 { return float64(s.requests.Load()) },
+			func() float64 { return float64(rp.requests.Load()) },
 		),
 	}
 }
@@ -286,6 +296,11 @@ var allWork = []string{
 
 // maxCauseLength is how much of an error a status shows. It leaves room for a key and some advice.
 const maxCauseLength = 450
+
+// errHeartbeatPending refuses a change of the folder for a short while. It passes by itself, and so
+// does not count as a failure.
+var errHeartbeatPending = errors.New("the backup has a heartbeat from before this node's start, " +
+	"or from another cluster, and the node waits to see whether the heartbeat continues")
 
 // workErrors has the last error of each kind of work, and logs when a failure begins or ends.
 type workErrors struct {

@@ -29,7 +29,7 @@ import (
 // backup should reach.
 //
 // The backup stores a keyspace in pieces. A base is the whole state at one log index, and changes
-// are the commands after some index. A keyspaceHistory lists all pieces of one group under one
+// are the commands after some index. A History lists all pieces of one group under one
 // name. A chain is a base and the changes that follow it without a hole. This file finds a chain
 // for each copy, and replays the chains concurrently, up to Moment{}, which stands for the
 // latest state.
@@ -84,7 +84,7 @@ func (a *account) planRestores(ctx context.Context, copies []ops.BackupCopy, wan
 // planCopy plans the restore of the copy k, which is the latest state of its group.
 func (a *account) planCopy(ctx context.Context, k ops.BackupCopy) (keyspaceSource, error) {
 	histories := a.historiesOf(k.Name)
-	own := slices.IndexFunc(histories, func(history *keyspaceHistory) bool { return history.id().Group == k.Group })
+	own := slices.IndexFunc(histories, func(history *History) bool { return history.id().Group == k.Group })
 	if own < 0 || !histories[own].hasData() {
 		err := fmt.Errorf("%w: the objects of group %d were uploaded, but are missing", ErrNoMoment, k.Group)
 		return keyspaceSource{}, err
@@ -285,35 +285,35 @@ func (k keyRecorder) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
 // the last snapshot in the backup. It refuses if a surviving replica is at least as up to date as
 // that snapshot, or if the group has changed since the restore was planned. A node has no private
 // key, so for an encrypted backup it needs the result of Reader.GroupKey.
-func (s *Shipper) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor wire.GroupID, err error) {
+func (h *RecoveryHandler) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor wire.GroupID, err error) {
 	id := q.Group
 	refusal := func(why any) error {
 		return &wire.Error{Code: wire.CodeConflict, Group: id, Detail: fmt.Sprint(why)}
 	}
 	// Reading the settings brings the local catalog up to date.
-	if _, err := s.host.Admin().Settings(ctx); err != nil {
+	if _, err := h.host.Admin().Settings(ctx); err != nil {
 		return 0, err
 	}
 
-	view := s.host.View()
+	view := h.host.View()
 	g, _ := view.FindGroup(id)
 	// A group with a name is a keyspace.
 	if id == wire.MetadataGroup || g.Name != "" || g.Deleted {
 		return 0, refusal("it is not a group of kv that has lost its quorum")
 	}
-	lost, err := recovery.GuardRestore(ctx, s.host, id, q.For)
+	lost, err := recovery.GuardRestore(ctx, h.host, id, q.For)
 	if err != nil {
 		return 0, err
 	}
 
 	// Compare the backup with the members that can still be reached. Ahead says that the backup has
 	// more than they do.
-	compared, copies, err := s.compare(ctx, q.From, []survivors{{group: id, nodes: s.reachedMembers(&g)}})
+	compared, copies, err := h.comparer.compare(ctx, q.From, []survivors{{group: id, nodes: h.reachedMembers(&g)}})
 	if err != nil || !copies[id].Ahead {
 		return 0, refusal(cmp.Or(err, errors.New("the backup has no more of it than the survivors")))
 	}
 
-	target, err := s.open(compared.settings)
+	target, err := h.open(compared.settings)
 	if err != nil {
 		return 0, refusal(err)
 	}
@@ -321,7 +321,7 @@ func (s *Shipper) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor
 
 	// A timeline is one history of the cluster in the bucket. Read from the one that has the copy.
 	timeline, _ := records.ParseID(copies[id].Timeline)
-	r := readerOf(target.bucket, timeline)
+	r := NewReader(target.bucket, timeline)
 	if len(q.FileKey) > 0 {
 		r.identities = []age.Identity{age.NewInjectedFileKeyIdentity(q.FileKey)}
 	}
@@ -348,7 +348,7 @@ func (s *Shipper) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor
 		if err := lost.Check(ctx); err != nil {
 			return err
 		}
-		return recovery.KeepReplaced(ctx, s.host, id)
+		return recovery.KeepReplaced(ctx, h.host, id)
 	}
 	// If a replica cannot be set aside, refuse before there is a successor.
 	if err := confirm(ctx); err != nil {
@@ -356,10 +356,10 @@ func (s *Shipper) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor
 	}
 	var restoreErr error
 	err = r.readPieces(ctx, []piece{newest}, func(_ records.Extent, content io.Reader) error {
-		successor, restoreErr = inside.Admin(s.host).SucceedGroup(ctx, id, steward.Succession{
+		successor, restoreErr = inside.Admin(h.host).SucceedGroup(ctx, id, steward.Succession{
 			State: content,
 			Prepare: func(ctx context.Context, id wire.GroupID) error {
-				return kvgroup.Begin(ctx, s.host, id)
+				return kvgroup.Begin(ctx, h.host, id)
 			},
 			Confirm: confirm,
 		})

@@ -21,7 +21,7 @@ const dayMillis = 24 * 60 * 60 * 1000
 // nothing more is uploaded, or the zero time. t is the backup's bucket with its settings, and view
 // returns the present catalog.
 //
-// It looks at one group's history at a time, which is a keyspaceHistory even if the group is not a
+// It looks at one group's history at a time, which is a History even if the group is not a
 // keyspace. A history consists of pieces. A piece's extent describes it, and there Last is its time
 // in Unix milliseconds. The kinds of pieces are:
 //   - a base, which is a keyspace's whole state at the log index To;
@@ -30,32 +30,22 @@ const dayMillis = 24 * 60 * 60 * 1000
 //   - two empty markers: records.KindEnded says when the group was found deleted, and
 //     records.KindBegan keeps the time of a first base that has expired.
 //
-// keyspaceHistory.expired has the rules. In this file, keep is the length of the retention period.
-func applyRetention(
-	ctx context.Context,
-	t *target,
-	view func() *catalog.View,
-	now retentionTime,
-) (next time.Time, err error) {
-	next, err = applyRetentionOnce(ctx, t, view, now)
+// expiredPieces has the rules. In this file, keep is the length of the retention period.
+func applyRetention(ctx context.Context, pass retentionPass) (next time.Time, err error) {
+	next, err = applyRetentionOnce(ctx, pass)
 	// A full bucket refuses the marker objects. It may accept them after the deletions of the first
 	// pass, so make a second one.
 	if err != nil && !errors.Is(err, storage.ErrThrottled) {
-		next, err = applyRetentionOnce(ctx, t, view, now)
+		next, err = applyRetentionOnce(ctx, pass)
 	}
 	return next, err
 }
 
 // applyRetentionOnce makes one pass over the histories of all groups. If it cannot write a marker
 // object, it still deletes everything that does not depend on a marker.
-func applyRetentionOnce(
-	ctx context.Context,
-	t *target,
-	view func() *catalog.View,
-	now retentionTime,
-) (next time.Time, _ error) {
-	pass := &retentionPass{target: t, view: view, now: now}
-	visit := func(history *keyspaceHistory) error {
+func applyRetentionOnce(ctx context.Context, pass retentionPass) (next time.Time, _ error) {
+	t := pass.target
+	visit := func(history *History) error {
 		pass.visit(ctx, history)
 		return nil
 	}
@@ -72,6 +62,8 @@ type retentionPass struct {
 	target *target
 	view   func() *catalog.View
 	now    retentionTime
+	// reportDamage is told of a base that proves to be damaged.
+	reportDamage func(pieceID)
 
 	// toDelete has the keys of the expired objects.
 	toDelete []string
@@ -82,14 +74,14 @@ type retentionPass struct {
 }
 
 // visit writes the markers that one history needs, and adds its expired objects to r.toDelete.
-func (r *retentionPass) visit(ctx context.Context, history *keyspaceHistory) {
+func (r *retentionPass) visit(ctx context.Context, history *History) {
 	// A group that this catalog has never contained does not count as deleted.
 	deleted := isDeleted(r.view(), history.pieces[0].Group)
 	if deleted {
 		r.markEnded(ctx, history)
 	}
 
-	expired, due, err := history.safelyExpired(ctx, r.target, deleted, r.now.slowest)
+	expired, due, err := r.safelyExpired(ctx, history, deleted)
 	r.readErr = cmp.Or(r.readErr, err)
 	partlyExpired := len(expired) > 0 && len(expired) < len(history.pieces)
 	if partlyExpired && expired[0].Kind == records.KindBase && len(history.ofKind(records.KindBegan)) == 0 {
@@ -114,7 +106,7 @@ func (r *retentionPass) visit(ctx context.Context, history *keyspaceHistory) {
 
 // markEnded writes the end marker of a deleted group and adds it to history, unless it has one. A
 // marker in the future does not count, or a clock that was ahead would keep the data for that long.
-func (r *retentionPass) markEnded(ctx context.Context, history *keyspaceHistory) {
+func (r *retentionPass) markEnded(ctx context.Context, history *History) {
 	now := r.now.wall.UnixMilli()
 	isMarker := func(p piece) bool { return p.Kind == records.KindEnded && !isFuture(p.Last, now) }
 	if slices.ContainsFunc(history.pieces, isMarker) {
@@ -145,37 +137,37 @@ func putEmpty(ctx context.Context, t *target, e records.Extent) error {
 	return t.putPiece(ctx, e, func(*records.ObjectWriter) error { return nil })
 }
 
-// safelyExpired is like expired, but first verifies the oldest base that stays, since restores will
+// safelyExpired is like expiredPieces, but first verifies the oldest base that stays, since restores will
 // depend on it once the older bases are gone. If that base is damaged, the expired pieces are
 // computed again as if it did not exist.
-func (history *keyspaceHistory) safelyExpired(
+func (r *retentionPass) safelyExpired(
 	ctx context.Context,
-	t *target,
+	history *History,
 	deleted bool,
-	now time.Time,
 ) (expired []piece, due int64, _ error) {
-	expired, due = history.expired(deleted, now.UnixMilli(), t.keep().Milliseconds())
+	t, now := r.target, r.now.slowest
+	expired, due = expiredPieces(history, deleted, now.UnixMilli(), t.keep().Milliseconds())
 	bases := history.ofKind(records.KindBase)
-	expiredBases := len((&keyspaceHistory{expired}).ofKind(records.KindBase))
+	expiredBases := len((&History{expired}).ofKind(records.KindBase))
 	if expiredBases == 0 || expiredBases == len(bases) {
 		return expired, due, nil
 	}
 
 	oldestKept := bases[expiredBases].object
-	r := &Reader{bucket: retryingBucket{t.bucket}, timelineID: t.timelineID}
+	folder := t.reader()
 	var bad []records.LocatedSection
-	sections, err := r.indexOf(ctx, oldestKept)
+	sections, err := folder.indexOf(ctx, oldestKept)
 	if err == nil {
-		bad, err = badSections(ctx, r.bucket, oldestKept.Key, sections)
+		bad, err = badSections(ctx, folder.bucket, oldestKept.Key, sections)
 	}
 
 	switch {
 	case len(bad) > 0 || errors.Is(err, ErrDamaged) || errors.Is(err, ErrForeign):
-		t.reportDamage(bases[expiredBases].id())
+		r.reportDamage(bases[expiredBases].id())
 		rest := slices.DeleteFunc(slices.Clone(history.pieces), func(p piece) bool {
 			return p.object == oldestKept
 		})
-		return (&keyspaceHistory{rest}).safelyExpired(ctx, t, deleted, now)
+		return r.safelyExpired(ctx, &History{rest}, deleted)
 	case errors.Is(err, storage.ErrArchived):
 		return nil, due, nil // The base is in cold storage. Keep everything; the audit warns of it.
 	case err != nil:
@@ -184,7 +176,7 @@ func (history *keyspaceHistory) safelyExpired(
 	return expired, due, nil
 }
 
-// expired returns the pieces that can be deleted at the time now, in the order in which to delete
+// expiredPieces returns the pieces that can be deleted at the time now, in the order in which to delete
 // them. due is when more pieces will expire, or 0 for never. The rules are:
 //   - A keyspace keeps its last base from before now-keep, and everything that follows that base.
 //   - A deleted group follows the same rules until keep has passed since its end marker. Then all
@@ -193,7 +185,7 @@ func (history *keyspaceHistory) safelyExpired(
 //     has the settings of its time, and perhaps the last trusted CAs of a deleted keyspace. It also
 //     keeps those that they build on (see keepAnchors).
 //   - Any other group keeps its newest snapshot, and the last one of each day within keep.
-func (history *keyspaceHistory) expired(deleted bool, now, keep int64) (expired []piece, due int64) {
+func expiredPieces(history *History, deleted bool, now, keep int64) (expired []piece, due int64) {
 	x := expirySearch{now: now, keep: keep}
 	endMarkers := history.ofKind(records.KindEnded)
 	for _, p := range endMarkers {
@@ -211,7 +203,7 @@ func (history *keyspaceHistory) expired(deleted bool, now, keep int64) (expired 
 	return x.expired, x.due
 }
 
-// expirySearch collects the results of keyspaceHistory.expired. Its times are in milliseconds.
+// expirySearch collects the results of expiredPieces. Its times are in milliseconds.
 type expirySearch struct {
 	now, keep int64
 	expired   []piece
@@ -226,7 +218,7 @@ func (x *expirySearch) dueAt(at int64) {
 }
 
 // addSnapshots finds the expired snapshots of a group that is not a keyspace.
-func (x *expirySearch) addSnapshots(history *keyspaceHistory) {
+func (x *expirySearch) addSnapshots(history *History) {
 	// A deleted keyspace stays for keep after its end marker was written, and the last catalog that
 	// describes it must stay as long. But the marker is written some time after the deletion. The
 	// backup's maintenance must first sort the uploads into the groups' folders, and then run
@@ -265,12 +257,12 @@ func (x *expirySearch) addSnapshots(history *keyspaceHistory) {
 // the changes that this base already contains. For example, with keep at 7 days and bases that are
 // 12, 9 and 3 days old, only the first expires. The second is needed to restore the moments from 7
 // to 3 days ago.
-func (x *expirySearch) addBasesAndChanges(history *keyspaceHistory) {
+func (x *expirySearch) addBasesAndChanges(history *History) {
 	now, keep := x.now, x.keep
 	bases, firstKept := history.ofKind(records.KindBase), 0
 	for i := 1; i < len(bases); i++ {
 		x.dueAt(bases[i].Last + keep)
-		if bases[i].Last+keep <= now && !history.isBackdated(bases[i], now) {
+		if bases[i].Last+keep <= now && !isBackdated(history, bases[i], now) {
 			firstKept = i
 		}
 	}
@@ -289,7 +281,7 @@ func (x *expirySearch) addBasesAndChanges(history *keyspaceHistory) {
 // isBackdated reports whether a base is dated clearly before a piece that precedes it in the log.
 // The clock was behind when the base was taken, so the base may really be recent. If the other
 // piece is dated in the future, that piece has the wrong time instead.
-func (history *keyspaceHistory) isBackdated(base piece, now int64) bool {
+func isBackdated(history *History, base piece, now int64) bool {
 	return slices.ContainsFunc(history.pieces, func(p piece) bool {
 		precedes := p.To <= base.To && (p.Kind == records.KindChanges || p.Kind == records.KindBase)
 		return precedes && p.Last > base.Last+ordinarySkew && !isFuture(p.Last, now)

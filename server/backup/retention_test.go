@@ -18,7 +18,7 @@ func TestCatalogsOfDeletionsFollowTheRetention(t *testing.T) {
 		20 * time.Minute: 35 * time.Minute,
 		240 * time.Hour:  264 * time.Hour,
 	} {
-		var l keyspaceHistory
+		var l History
 		step := kept.Milliseconds() / (catalogs / 2)
 		for i := range int64(catalogs) {
 			l.pieces = append(l.pieces, piece{
@@ -26,7 +26,7 @@ func TestCatalogsOfDeletionsFollowTheRetention(t *testing.T) {
 			})
 		}
 		// The half that is younger stays, and so does the last catalog before it.
-		expired, _ := l.expired(false, catalogs*step-1, keep.Milliseconds())
+		expired, _ := expiredPieces(&l, false, catalogs*step-1, keep.Milliseconds())
 		if len(expired) != catalogs/2-1 {
 			t.Errorf("with a retention of %v, %d of %d catalogs go; want those older than %v",
 				keep, len(expired), catalogs, kept)
@@ -40,7 +40,7 @@ func TestCatalogsOfTheLastDeletionExpire(t *testing.T) {
 	const hour, keep = dayMillis / 24, 3 * dayMillis
 	const lastWithKeyspace = 5
 	for _, firstMarked := range []int64{lastWithKeyspace + 1, lastWithKeyspace + 2} {
-		var history keyspaceHistory
+		var history History
 		for hours := range int64(10 * 24) {
 			now := hours * hour
 			e := records.Extent{Kind: records.KindSnapshot, To: wire.Index(hours), Last: now}
@@ -51,7 +51,7 @@ func TestCatalogsOfTheLastDeletionExpire(t *testing.T) {
 			if hours < firstMarked {
 				continue // The first pass of the retention comes after the deletion.
 			}
-			expired, _ := history.expired(false, now, keep)
+			expired, _ := expiredPieces(&history, false, now, keep)
 			history.pieces = slices.DeleteFunc(history.pieces, func(p piece) bool {
 				return slices.ContainsFunc(expired, func(x piece) bool { return x.To == p.To })
 			})
@@ -78,12 +78,12 @@ func TestSweepChangesNoCountOfDeletions(t *testing.T) {
 func TestEveryCatalogButOnlyADailyCopyOfKVIsKept(t *testing.T) {
 	const hour, days = dayMillis / 24, 3
 	for group, want := range map[wire.GroupID]int{wire.MetadataGroup: 24 * days, 1: days} {
-		var history keyspaceHistory
+		var history History
 		for hours := range int64(24 * days) {
 			e := records.Extent{Kind: records.KindSnapshot, Group: group, To: wire.Index(hours), Last: hours * hour}
 			history.pieces = append(history.pieces, piece{Extent: e})
 		}
-		expired, _ := history.expired(false, days*dayMillis, 30*dayMillis)
+		expired, _ := expiredPieces(&history, false, days*dayMillis, 30*dayMillis)
 		if kept := len(history.pieces) - len(expired); kept != want {
 			t.Errorf("group %d keeps %d snapshots, want %d", group, kept, want)
 		}

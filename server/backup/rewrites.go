@@ -19,8 +19,12 @@ import (
 // rewriteRetryInterval is the time between two tries.
 const rewriteRetryInterval = time.Minute
 
-// failedRewrites has the last try of each kind of work that has failed.
-type failedRewrites struct {
+// rewrites has the last try of each kind of work that has failed.
+type rewrites struct {
+	*Node
+	forks *forkDetector
+	gate  *Gate
+
 	mu sync.Mutex
 	of map[string]failedRewrite
 }
@@ -40,16 +44,16 @@ func putNamed(ctx context.Context, b bucket.Bucket, key string, content []byte) 
 }
 
 // rewrite calls put, which replaces one such object, and records the result under the name work.
-func (s *Shipper) rewrite(ctx context.Context, t *target, work string, put func(context.Context, *target) error) {
+func (f *rewrites) rewrite(ctx context.Context, t *target, work string, put func(context.Context, *target) error) {
 	err := put(ctx, t)
-	if s.ctx.Err() != nil {
+	if f.ctx.Err() != nil {
 		return
 	}
-	s.workErrors.record(work, err)
-	s.rewrites.record(work, failedRewrite{t.settings, put, time.Now()}, err)
+	f.workErrors.record(work, err)
+	f.record(work, failedRewrite{t.settings, put, time.Now()}, err)
 }
 
-func (f *failedRewrites) record(work string, try failedRewrite, err error) {
+func (f *rewrites) record(work string, try failedRewrite, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if err == nil {
@@ -61,19 +65,19 @@ func (f *failedRewrites) record(work string, try failedRewrite, err error) {
 
 // retryRewrites repeats the failed rewrites that are due, and drops those that are no longer this
 // node's duty.
-func (s *Shipper) retryRewrites(settings catalog.Backup) {
-	s.rewrites.mu.Lock()
-	failed := maps.Clone(s.rewrites.of)
-	s.rewrites.mu.Unlock()
+func (f *rewrites) retryRewrites(settings catalog.Backup) {
+	f.mu.Lock()
+	failed := maps.Clone(f.of)
+	f.mu.Unlock()
 	for work, try := range failed {
 		switch {
-		case !s.isCoordinator() || !try.settings.Equal(settings):
-			s.workErrors.record(work, nil)
-			s.rewrites.record(work, try, nil)
-		case time.Since(try.triedAt) >= rewriteRetryInterval && s.ownsFolder():
-			err := s.runWork(work, settings, try.put)
+		case !f.isCoordinator() || !try.settings.Equal(settings):
+			f.workErrors.record(work, nil)
+			f.record(work, try, nil)
+		case time.Since(try.triedAt) >= rewriteRetryInterval && f.forks.ownsFolder():
+			err := f.gate.runWork(work, settings, try.put)
 			try.triedAt = time.Now()
-			s.rewrites.record(work, try, err)
+			f.record(work, try, err)
 		}
 	}
 }

@@ -15,7 +15,7 @@ func TestShipsToS3(t *testing.T) {
 		c.source.Location = server.Location
 		c.startAll()
 		g, s, at := c.create("a"), c.nodes[1], server.Location
-		check(t, s.Configure(t.Context(), catalog.Backup{
+		check(t, s.configurer.Configure(t.Context(), catalog.Backup{
 			To:          at.URL,
 			Endpoint:    at.Endpoint,
 			Region:      at.Region,
@@ -29,11 +29,11 @@ func TestShipsToS3(t *testing.T) {
 				return nil
 			})
 		}
-		shipped := func() bool { return s.keyspaceStatus(g).BehindSeconds == 0 }
+		shipped := func() bool { return s.reporter.keyspaceStatus(g).BehindSeconds == 0 }
 		await("the base", shipped)
 		server.Fail(s3test.Denied)
 		first := c.apply(g, put("k", "1", 0))
-		await("the warning", func() bool { return s.keyspaceStatus(g).Error != "" })
+		await("the warning", func() bool { return s.reporter.keyspaceStatus(g).Error != "" })
 		server.Fail(nil)
 		second := c.apply(g, put("k", "2", 0))
 		await("catching up", shipped)

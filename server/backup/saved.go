@@ -89,14 +89,14 @@ func (p *plan) adoptLaterKeyspaces() {
 	for i, history := range p.laterKeyspaces {
 		id := history.id()
 		// Of two groups that are offered for one name, the restore takes that with the higher id.
-		isReplacedByOlder := slices.ContainsFunc(p.laterKeyspaces[i+1:], func(next *keyspaceHistory) bool {
+		isReplacedByOlder := slices.ContainsFunc(p.laterKeyspaces[i+1:], func(next *History) bool {
 			return next.id().Name == id.Name && next.id().Group < id.Group
 		})
 		if !p.moment.Time.IsZero() || len(history.ofKind(records.KindEnded)) > 0 || isReplacedByOlder {
 			continue
 		}
 		p.adopted = append(p.adopted, id)
-		p.findKeyspace(id.Group, id.Name, []*keyspaceHistory{history})
+		p.findKeyspace(id.Group, id.Name, []*History{history})
 		if err := p.lostEnd(history); err != nil {
 			p.addFault(id.Group, fmt.Errorf("keyspace %s ends early: %w", id.Name, err))
 		}
@@ -109,7 +109,7 @@ func (p *plan) catalogOnly(ctx context.Context) *saved.Cluster {
 	state := p.catalog.state
 	return &saved.Cluster{
 		ID:      p.Cluster(),
-		Name:    p.timeline.name(ctx, p.bucket),
+		Name:    p.found.name(ctx, p.bucket),
 		Catalog: p.catalog.View,
 		Epoch:   max(p.catalog.Epoch, epoch.Epoch(state.Epoch)),
 		Groups: map[wire.GroupID]*saved.Group{wire.MetadataGroup: {
@@ -244,7 +244,7 @@ func (p *plan) replayKeyspace(ctx context.Context, g *saved.Group, id wire.Group
 
 // lastTerm returns the term of the last command in the chain that ends at the index end. It returns
 // 0 if that command is stored only as part of a base, or if it cannot be read.
-func (r *Reader) lastTerm(ctx context.Context, history *keyspaceHistory, end wire.Index) (term wire.Term) {
+func (r *Reader) lastTerm(ctx context.Context, history *History, end wire.Index) (term wire.Term) {
 	// A base does not supply the term, so the term must come from a stored command. history.chains
 	// returns each chain in its longest form, which begins at its oldest base. So it also has the
 	// changes that precede a later base.

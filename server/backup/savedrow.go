@@ -40,13 +40,13 @@ type savedRowReply struct {
 
 // isMissingRow reports whether the backup may lack a catalog that it needs before keyspace id goes,
 // and whether the uploads of that catalog fail.
-func (s *Shipper) isMissingRow(ctx context.Context, id flotilla.GroupID) (lacks, failing bool) {
+func (d *deletions) isMissingRow(ctx context.Context, id flotilla.GroupID) (lacks, failing bool) {
 	ctx, cancel := context.WithTimeout(ctx, 2*shipNowTimeout)
 	defer cancel()
 
 	// All nodes are asked, because one without a replica of group 0 may not know the coordinator.
-	request := savedRowRequest{Group: id, Name: s.host.View().NameOf(id)}
-	for a := range savedRowService.Each(ctx, s.host, s.host.Reached(), request) {
+	request := savedRowRequest{Group: id, Name: d.host.View().NameOf(id)}
+	for a := range savedRowService.Each(ctx, d.host, d.host.Reached(), request) {
 		if a.Reply.IsSaved {
 			return false, false
 		}
@@ -58,27 +58,27 @@ func (s *Shipper) isMissingRow(ctx context.Context, id flotilla.GroupID) (lacks,
 // serveSavedRow answers savedRowService. A coordinator that has yet to save the row does so at
 // once. After a failure it leaves that to its rounds, or else each waiting deletion would cause an
 // upload.
-func (s *Shipper) serveSavedRow(ctx context.Context, _ flotilla.NodeID, q savedRowRequest) (savedRowReply, error) {
+func (d *deletions) serveSavedRow(ctx context.Context, _ flotilla.NodeID, q savedRowRequest) (savedRowReply, error) {
 	ctx, cancel := context.WithTimeout(ctx, shipNowTimeout)
 	defer cancel()
 	for began := time.Now(); ; {
-		saved := s.savedRow(q.Group)
-		present, _ := s.host.View().FindGroup(q.Group)
+		saved := d.coverage.savedRow(q.Group)
+		present, _ := d.host.View().FindGroup(q.Group)
 		reply := savedRowReply{
 			IsSaved: saved.Name == q.Name && saved.Access.Equal(present.Access),
-			Failing: s.workErrors.first(workCatalog, workShipping) != "",
+			Failing: d.workErrors.first(workCatalog, workShipping) != "",
 		}
-		if reply.IsSaved || reply.Failing || !s.isCoordinator() {
+		if reply.IsSaved || reply.Failing || !d.isCoordinator() {
 			return reply, nil
 		}
 		// An upload that is under way may be of an earlier catalog. The next one then serves all
 		// deletions that have begun meanwhile.
-		if !s.jobs.has(wire.MetadataGroup) {
-			s.shipNow(ctx)
+		if !d.uploadJobs.has(wire.MetadataGroup) {
+			d.trigger.shipNow(ctx)
 		}
 		// Hundreds of deletions may wait here for a large catalog, and must not slow its upload.
 		pause := max(catalogPoll, time.Since(began)/4)
-		if !s.jobs.has(wire.MetadataGroup) && s.savedRow(q.Group).Name != q.Name {
+		if !d.uploadJobs.has(wire.MetadataGroup) && d.coverage.savedRow(q.Group).Name != q.Name {
 			pause = pollInterval / 10 // The round has begun no upload, so do not hurry the next.
 		}
 		if syncutil.Sleep(ctx, pause) != nil {
@@ -89,9 +89,9 @@ func (s *Shipper) serveSavedRow(ctx context.Context, _ flotilla.NodeID, q savedR
 
 // savedRow returns the row of keyspace id in the last catalog that this node has saved, or zero.
 // That must be at the present location, and no audit may have found it missing.
-func (s *Shipper) savedRow(id flotilla.GroupID) catalog.Group {
-	saved := s.jobs.lastCatalogOf(s.syncSeries())
-	if saved == nil || s.audits.of(wire.MetadataGroup).Baseless {
+func (c *coverage) savedRow(id flotilla.GroupID) catalog.Group {
+	saved := c.saver.lastCatalogOf(c.positions.syncSeries())
+	if saved == nil || c.audits.of(wire.MetadataGroup).Baseless {
 		return catalog.Group{}
 	}
 	g, _ := saved.FindGroup(id)

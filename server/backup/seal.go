@@ -97,34 +97,34 @@ func (v *inventory) whyIncomplete() string {
 // noteSeal is called after each sorting, with whether the inventory is sealed. It asks for an audit
 // if not, because only the listing of an audit justifies a new seal. It asks once until it sees a
 // seal again, so a store in which no seal holds is not listed after every sorting.
-func (s *Shipper) noteSeal(sealed bool) {
-	if hasAsked := s.audits.unsealed.Swap(!sealed); !sealed && !hasAsked {
-		s.audits.wanted.Store(true)
+func (a *audits) noteSeal(sealed bool) {
+	if hasAsked := a.unsealed.Swap(!sealed); !sealed && !hasAsked {
+		a.wanted.Store(true)
 	}
 }
 
 // checkSealAfterStart asks the coordinator for an audit if the inventory of a directory is not
 // sealed. Kubernetes breaks the seal when it hands a volume to a pod that starts (fsGroup), and a
 // cluster at rest has no sorting that would notice. A new coordinator audits anyway.
-func (s *Shipper) checkSealAfterStart(view *catalog.View) {
+func (a *auditor) checkSealAfterStart(view *catalog.View) {
 	settings := view.Backup()
-	if settings.IsZero() || bucket.IsS3(settings.To) || s.isCoordinator() {
+	if settings.IsZero() || bucket.IsS3(settings.To) || a.isCoordinator() {
 		return
 	}
 	// An error is dropped. The sorting and the audit report a directory that cannot be read.
-	t, err := s.open(settings)
+	t, err := a.open(settings)
 	if err != nil {
 		return
 	}
 	defer t.close()
-	ctx, cancel := context.WithTimeout(s.ctx, outageTimeout)
+	ctx, cancel := context.WithTimeout(a.ctx, outageTimeout)
 	defer cancel()
 	var v *inventory
-	err = s.guard.Do(guard.NoGroup, workAuditing, func() (err error) {
-		v, err = readerOf(t.bucket, t.timelineID).readInventory(ctx)
+	err = a.guard.Do(guard.NoGroup, workAuditing, func() (err error) {
+		v, err = t.reader().readInventory(ctx)
 		return err
 	})
 	if errors.Is(err, errInventoryUnusable) || (err == nil && !v.complete) {
-		s.broadcastAuditMessage(ctx, auditMessage{Series: settings.Series, Wanted: true})
+		a.audits.request(ctx, settings.Series)
 	}
 }

@@ -22,7 +22,7 @@ func downloadAll(t *testing.T, b bucket.Bucket, folder string) map[string][]byte
 	objects := map[string][]byte{}
 	for o, err := range b.List(t.Context(), folder) {
 		check(t, err)
-		objects[o.Key], err = fetch(t.Context(), b, o.Key, 0, o.Size)
+		objects[o.Key], err = Fetch(t.Context(), b, o.Key, 0, o.Size)
 		check(t, err)
 	}
 	return objects
@@ -70,7 +70,7 @@ func TestCopyWithAnOlderInventoryRestoresItsNewestState(t *testing.T) {
 				c.wait(shipInterval)
 				c.sort()
 				c.expectSameEnd(false)
-				check(t, c.nodes[1].audit(t.Context(), to))
+				check(t, c.nodes[1].auditor.audit(t.Context(), to))
 				c.expectSameEnd(true)
 			})
 		})

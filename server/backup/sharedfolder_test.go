@@ -65,7 +65,7 @@ func TestBackupGoesOnAfterARehearsedRecovery(t *testing.T) {
 		// The former location has the clone's write, which the real cluster lacks.
 		c.expectMissingWrites("a")
 		c.retry(func(ctx context.Context, s *Shipper) error {
-			_, err := s.handleSettleMissingWrites(ctx, ops.MissingWritesRequest{})
+			_, err := s.missingWrites.handleSettleMissingWrites(ctx, ops.MissingWritesRequest{})
 			return err
 		})
 		c.expectMissingWrites()

@@ -2,7 +2,6 @@ package backup
 
 import (
 	"context"
-	"time"
 
 	"flotilla"
 	"flotilla/quictransport/peerrpc"
@@ -11,22 +10,25 @@ import (
 // shipNowService asks a node to do a round of uploads immediately.
 var shipNowService = peerrpc.NewService("backup.hurry", peerrpc.Empty, peerrpc.Empty)
 
-// shipNowTimeout is how long a request for a round waits for it.
-const shipNowTimeout = time.Second
+// roundTrigger passes requests for an early round to the loop of the rounds.
+type roundTrigger struct {
+	// requests carries functions that the loop calls after the round.
+	requests chan func()
+}
 
 // shipNow asks for a round immediately, and waits for its end, but no longer than shipNowTimeout.
-func (s *Shipper) shipNow(ctx context.Context) {
+func (t *roundTrigger) shipNow(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, shipNowTimeout)
 	defer cancel()
 	select {
-	case s.roundRequests <- cancel:
+	case t.requests <- cancel:
 		// The round calls cancel when it ends.
 		<-ctx.Done()
 	case <-ctx.Done():
 	}
 }
 
-func (s *Shipper) serveShipNow(ctx context.Context, _ flotilla.NodeID, none peerrpc.None) (peerrpc.None, error) {
-	s.shipNow(ctx)
+func (t *roundTrigger) serveShipNow(ctx context.Context, _ flotilla.NodeID, none peerrpc.None) (peerrpc.None, error) {
+	t.shipNow(ctx)
 	return none, nil
 }

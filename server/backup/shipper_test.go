@@ -125,7 +125,7 @@ func TestOutageIsReportedAndCaughtUp(t *testing.T) {
 		c.setBucketUp(false)
 		m := c.apply(g, put("k", "1", 0))
 		c.wait(lateAfter)
-		f := c.nodes[1].keyspaceStatus(g)
+		f := c.nodes[1].reporter.keyspaceStatus(g)
 		if !slices.Equal(c.findings(), []string{"backup_behind", "backup_unguarded", "backup_failing"}) ||
 			f.BehindSeconds < 60 ||
 			f.Error == "" {
@@ -133,7 +133,7 @@ func TestOutageIsReportedAndCaughtUp(t *testing.T) {
 		}
 		c.setBucketUp(true)
 		c.wait(2 * shipInterval)
-		if f := c.nodes[1].keyspaceStatus(g); c.findings() != nil || f.BehindSeconds != 0 || f.Revision != m.revision {
+		if f := c.nodes[1].reporter.keyspaceStatus(g); c.findings() != nil || f.BehindSeconds != 0 || f.Revision != m.revision {
 			t.Errorf("after the outage: %v, %+v", c.findings(), f)
 		}
 		c.expect("a", Moment{}, m)
@@ -143,14 +143,14 @@ func TestOutageIsReportedAndCaughtUp(t *testing.T) {
 func TestKeyspaceWithoutABaseIsBehind(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.create("a")
-		check(t, c.leader(g).Configure(t.Context(), catalog.Backup{To: c.source.URL}))
-		if f := c.nodes[1].keyspaceStatus(g); f == nil || f.BehindSeconds == 0 {
+		check(t, c.leader(g).configurer.Configure(t.Context(), catalog.Backup{To: c.source.URL}))
+		if f := c.nodes[1].reporter.keyspaceStatus(g); f == nil || f.BehindSeconds == 0 {
 			t.Errorf("before the first round: %+v", f)
 		}
 		c.setBucketUp(false)
 		c.wait(time.Second)
-		if c.nodes[1].keyspaceStatus(g).BehindSeconds < 1 {
-			t.Errorf("a second later: %+v", c.nodes[1].keyspaceStatus(g))
+		if c.nodes[1].reporter.keyspaceStatus(g).BehindSeconds < 1 {
+			t.Errorf("a second later: %+v", c.nodes[1].reporter.keyspaceStatus(g))
 		}
 	})
 }
@@ -159,11 +159,11 @@ func TestFirstBackupGetsMoreTime(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.create("a")
 		s := c.nodes[1]
-		check(t, c.leader(g).Configure(t.Context(), catalog.Backup{To: c.source.URL}))
-		s.keyspaceStatus(g) // notices the new backup
+		check(t, c.leader(g).configurer.Configure(t.Context(), catalog.Backup{To: c.source.URL}))
+		s.reporter.keyspaceStatus(g) // notices the new backup
 		for _, waited := range []time.Duration{2 * lateAfter, firstLateAfter} {
-			s.tracker.markPending(g, time.Now().Add(-waited).UnixMilli())
-			names, worst := s.laggingKeyspaces()
+			s.positions.markPending(g, time.Now().Add(-waited).UnixMilli())
+			names, worst := s.reporter.laggingKeyspaces()
 			if (len(names) > 0) != (waited == firstLateAfter) || worst < waited.Seconds() {
 				t.Errorf("after %v, %v are late, and the lag is %v s", waited, names, worst)
 			}
@@ -253,7 +253,7 @@ func TestConfigureRefuses(t *testing.T) {
 			"cannot write to":               {To: "/dev/null/backups", KeepSeconds: 60, EverySeconds: 60},
 			"cannot read":                   {To: "/dev/null/backups"},
 		} {
-			err := c.nodes[1].Configure(t.Context(), b)
+			err := c.nodes[1].configurer.Configure(t.Context(), b)
 			if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "SECRET") {
 				t.Errorf("%+v: %v", b, err)
 			}
@@ -288,7 +288,7 @@ func TestPredecessorIsNotRestoredBeforeTheFirstBase(t *testing.T) {
 // A leader with an outdated position ships commands again. A restore applies each once.
 func TestCommandsThatWereShippedTwice(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
-		g, l := c.create("a"), &c.nodes[1].tracker
+		g, l := c.create("a"), &c.nodes[1].positions
 		c.configure(catalog.Backup{})
 		outdated, _, _ := l.position(g)
 		c.apply(g, put("k", "1", 0))

@@ -27,8 +27,12 @@ const shutOutListingLasts = time.Minute
 var errShutOut = errors.New("the backup shows that the cluster was recovered without this node: " +
 	"stop it, or if it is to keep running, as after a recovery of a clone, give its backup another location")
 
-// shutOutCheck remembers the last check that found this node not to be shut out.
-type shutOutCheck struct {
+// Gate lets a node change the folder only while it is a member of the cluster, and no other cluster
+// writes there. It remembers the last check that found the node to be a member.
+type Gate struct {
+	*Node
+	heartbeats *heartbeats
+
 	// turn is a lock that guards the other fields, and is held during a check. It is a channel so
 	// that a caller can give up.
 	turn chan struct{}
@@ -47,12 +51,12 @@ type checkedBucket struct {
 }
 
 // openChecked is open for the work that changes the folder of the present timeline.
-func (s *Shipper) openChecked(b catalog.Backup) (*target, error) {
-	t, err := s.open(b)
+func (g *Gate) openChecked(b catalog.Backup) (*target, error) {
+	t, err := g.open(b)
 	if err != nil {
 		return nil, err
 	}
-	return t.withCheck(s.checkMayWrite), nil
+	return t.withCheck(g.checkMayWrite), nil
 }
 
 // withCheck returns a copy of t that changes the bucket only while check accepts t.
@@ -99,11 +103,11 @@ func (check checkedEnd) Read([]byte) (int, error) {
 }
 
 // checkMayWrite fails if this node was given up, or another cluster may be writing to t's folder.
-func (s *Shipper) checkMayWrite(ctx context.Context, t *target) error {
-	if err := s.checkStillMember(ctx, t); err != nil {
+func (g *Gate) checkMayWrite(ctx context.Context, t *target) error {
+	if err := g.checkStillMember(ctx, t); err != nil {
 		return err
 	}
-	return s.checkHeartbeat(ctx, t)
+	return g.heartbeats.checkHeartbeat(ctx, t)
 }
 
 // checkStillMember fails if the cluster was recovered without this node, or if that cannot be ruled
@@ -113,31 +117,30 @@ func (s *Shipper) checkMayWrite(ctx context.Context, t *target) error {
 // there has been no recovery, and the bucket need not be asked. That holds only for the members at
 // the last listing, because nodes that were given up may since have removed the survivors. Nor
 // does it hold if the survivor is a clone of a member's disk, so the bucket is asked now and then.
-func (s *Shipper) checkStillMember(ctx context.Context, t *target) error {
-	last := &s.shutOut
+func (g *Gate) checkStillMember(ctx context.Context, t *target) error {
 	select {
-	case last.turn <- struct{}{}:
-		defer func() { <-last.turn }()
+	case g.turn <- struct{}{}:
+		defer func() { <-g.turn }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 
-	view, now := s.host.View(), time.Now()
+	view, now := g.host.View(), time.Now()
 	location, members := backupLocationOf(t.settings), membersOf(view)
-	wasListed := last.location == location && slices.Equal(last.members, members)
+	wasListed := g.location == location && slices.Equal(g.members, members)
 	// The monotonic clock may stand still while a virtual machine is paused, so ask both clocks.
-	age := max(now.Sub(last.checkedAt), now.Round(0).Sub(last.checkedAt))
+	age := max(now.Sub(g.checkedAt), now.Round(0).Sub(g.checkedAt))
 	if wasListed && age < shutOutCheckLasts {
 		return nil
 	}
 
-	if !wasListed || now.Sub(last.listedAt) >= shutOutListingLasts || !s.allAnswer(ctx, members) {
-		if err := t.checkNotShutOut(ctx, view, s.host.NodeID()); err != nil {
+	if !wasListed || now.Sub(g.listedAt) >= shutOutListingLasts || !g.allAnswer(ctx, members) {
+		if err := checkNotShutOut(ctx, t, view, g.host.NodeID()); err != nil {
 			return err
 		}
-		last.listedAt = now
+		g.listedAt = now
 	}
-	last.location, last.members, last.checkedAt = location, members, now
+	g.location, g.members, g.checkedAt = location, members, now
 	return nil
 }
 
@@ -153,12 +156,12 @@ func membersOf(view *catalog.View) (ids []wire.NodeID) {
 
 // allAnswer reports whether each of the nodes answers a call now. A connection is no proof, since
 // it still seems open just after a pause of this process.
-func (s *Shipper) allAnswer(ctx context.Context, nodes []wire.NodeID) bool {
-	reached := s.host.Reached()
+func (g *Gate) allAnswer(ctx context.Context, nodes []wire.NodeID) bool {
+	reached := g.host.Reached()
 	if slices.ContainsFunc(nodes, func(id wire.NodeID) bool { return !slices.Contains(reached, id) }) {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, shutOutCheckLasts/2)
 	defer cancel()
-	return len(clockService.Gather(ctx, s.host, nodes, clockReading{})) == len(nodes)
+	return len(clockService.Gather(ctx, g.host, nodes, clockReading{})) == len(nodes)
 }

@@ -23,7 +23,7 @@ func (r *Reader) eachSnapshotHistory(
 	ctx context.Context,
 	folder string,
 	need scope,
-	visit func(*keyspaceHistory) error,
+	visit func(*History) error,
 ) error {
 	if need == wholeHistory {
 		return eachHistory(ctx, r.bucket, r.timelineID, folder, visit)
@@ -45,7 +45,7 @@ func (r *Reader) eachSnapshotHistory(
 		byGroup[p.Group] = append(byGroup[p.Group], p)
 	}
 	for _, id := range slices.Sorted(maps.Keys(byGroup)) {
-		if err := visit(&keyspaceHistory{byGroup[id]}); err != nil {
+		if err := visit(&History{byGroup[id]}); err != nil {
 			return err
 		}
 	}
@@ -73,7 +73,7 @@ func (r *Reader) snapshotsByInventory(ctx context.Context, folder string) (piece
 // findSnapshots returns the snapshots that eachSnapshotHistory finds of one group, oldest first.
 func (r *Reader) findSnapshots(ctx context.Context, id wire.GroupID, need scope) (snapshots []piece, _ error) {
 	folder := records.SnapshotsFolder(r.timelineID, id)
-	err := r.eachSnapshotHistory(ctx, folder, need, func(history *keyspaceHistory) error {
+	err := r.eachSnapshotHistory(ctx, folder, need, func(history *History) error {
 		snapshots = history.ofKind(records.KindSnapshot)
 		return nil
 	})

@@ -25,7 +25,7 @@ func (c *cluster) padCatalogs() (folder string) {
 // expectNewestCatalog checks that the inventory leads to the catalog that a listing shows.
 func (c *cluster) expectNewestCatalog() piece {
 	c.t.Helper()
-	listed, err := c.reader().newestSnapshots(c.t.Context())
+	listed, err := newestSnapshots(c.t.Context(), c.reader())
 	check(c.t, err)
 	want := listed[wire.MetadataGroup]
 	got, err := c.reader().findSnapshots(c.t.Context(), wire.MetadataGroup, newestState)
@@ -53,7 +53,7 @@ func TestInventoryLeadsToTheNewestSnapshot(t *testing.T) {
 		}
 		c.sort()
 		c.expectNewestCatalog()
-		check(t, c.nodes[1].audit(ctx, to))
+		check(t, c.nodes[1].auditor.audit(ctx, to))
 		c.expectNewestCatalog()
 
 		// Only an older catalog has the policy of the deleted keyspace.

@@ -109,7 +109,7 @@ func (t *target) raiseSortedUpTo(ctx context.Context, view *catalog.View) error 
 	}
 
 	// A pack is deleted only after the inventory has its objects, so read that after the listing.
-	v, err := readerOf(t.bucket, t.timelineID).readInventory(ctx)
+	v, err := t.reader().readInventory(ctx)
 	if err != nil {
 		return err
 	}
@@ -184,7 +184,7 @@ func (r *Reader) newSortedUpToCheck(name string) *sortedUpToCheck {
 }
 
 // complete adds the pieces below the floor to the history id, if it does not lead to its end.
-func (c *sortedUpToCheck) complete(ctx context.Context, id records.HistoryID, history *keyspaceHistory) error {
+func (c *sortedUpToCheck) complete(ctx context.Context, id records.HistoryID, history *History) error {
 	end, expected := c.unseen[id]
 	delete(c.unseen, id)
 	if !expected {

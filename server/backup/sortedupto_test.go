@@ -41,9 +41,9 @@ func TestDeleteMarkersCostARecoveryNothing(t *testing.T) {
 		recoverAll := func() time.Duration {
 			began := time.Now()
 			// The node's answer is that of a command with a long --timeout.
-			compared, err := c.nodes[1].Compare(t.Context(), ops.BackupLocation{}, lost)
+			compared, err := c.nodes[1].comparer.Compare(t.Context(), ops.BackupLocation{}, lost)
 			for ops.ListedSoFar(err) > 0 {
-				compared, err = c.nodes[1].Compare(t.Context(), ops.BackupLocation{}, lost)
+				compared, err = c.nodes[1].comparer.Compare(t.Context(), ops.BackupLocation{}, lost)
 			}
 			if got := compared.Copies[lost[0].Group]; err != nil || got.Revision != want.revision {
 				t.Fatalf("the backup has %+v: %v", got, err)
@@ -153,7 +153,7 @@ func TestPackThatIsPutBackBelowTheSortedUpToIsFound(t *testing.T) {
 		want := c.writeAndExpect(g, "v")
 		newcomer := c.apply(c.create("b"), put("k", "only in packs", 0))
 		c.wait(2 * shipInterval)
-		check(t, c.nodes[1].audit(t.Context(), to))
+		check(t, c.nodes[1].auditor.audit(t.Context(), to))
 		packs := downloadAll(t, to.bucket, records.PacksFolder(to.timelineID))
 		check(t, to.bucket.Delete(t.Context(), slices.Collect(maps.Keys(packs))))
 		c.sortLater()

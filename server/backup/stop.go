@@ -55,15 +55,27 @@ type lastWritesReply struct {
 	IsShipped, Failing bool
 }
 
+// stopper ends the backup.
+type stopper struct {
+	*Node
+	positions  *Positions
+	heartbeats *heartbeats
+	coverage   *coverage
+	uploadJobs *uploadJobs
+	looks      *lastLooks
+	saver      *snapshotSaver
+	trigger    *roundTrigger
+}
+
 // ForceStop ends the backup even if it lacks acknowledged writes, which Configure refuses. The
 // nodes first upload what they can within a second.
-func (s *Shipper) ForceStop(ctx context.Context) error {
+func (s *stopper) ForceStop(ctx context.Context) error {
 	return s.stopAfter(ctx, func(context.Context) error { return nil })
 }
 
 // stopAfter asks all nodes for a last round, and ends the backup if check then passes.
-func (s *Shipper) stopAfter(ctx context.Context, check func(context.Context) error) error {
-	was, err := s.settingsBefore(ctx, catalog.Backup{})
+func (s *stopper) stopAfter(ctx context.Context, check func(context.Context) error) error {
+	was, err := settingsBefore(ctx, s.Node, s.heartbeats, catalog.Backup{})
 	if err != nil {
 		return err
 	}
@@ -85,7 +97,7 @@ func (s *Shipper) stopAfter(ctx context.Context, check func(context.Context) err
 
 // awaitAllShipped waits until the backup has every write that was acknowledged before the call. It
 // fails with CodeUnsafe at the first group for which that is not confirmed in time.
-func (s *Shipper) awaitAllShipped(ctx context.Context) error {
+func (s *stopper) awaitAllShipped(ctx context.Context) error {
 	checks, running := errgroup.WithContext(ctx)
 	checks.SetLimit(stopConcurrency)
 	for g := range s.host.View().Live() {
@@ -106,7 +118,7 @@ func (s *Shipper) awaitAllShipped(ctx context.Context) error {
 }
 
 // awaitShipped is awaitAllShipped for the group g.
-func (s *Shipper) awaitShipped(ctx context.Context, g *catalog.Group) error {
+func (s *stopper) awaitShipped(ctx context.Context, g *catalog.Group) error {
 	request := lastWritesRequest{Group: g.ID, Catalog: s.host.View().Applied}
 	began := time.Now()
 	for lastHealthy := began; ; {
@@ -127,7 +139,7 @@ func (s *Shipper) awaitShipped(ctx context.Context, g *catalog.Group) error {
 }
 
 // askLeader sends request to the group's members, and returns the leader's reply, or zero.
-func (s *Shipper) askLeader(ctx context.Context, request lastWritesRequest) lastWritesReply {
+func (s *stopper) askLeader(ctx context.Context, request lastWritesRequest) lastWritesReply {
 	ctx, cancel := context.WithTimeout(ctx, stopWait)
 	defer cancel()
 	g, _ := s.host.View().FindGroup(request.Group)
@@ -140,7 +152,7 @@ func (s *Shipper) askLeader(ctx context.Context, request lastWritesRequest) last
 }
 
 // serveLastWrites answers lastWritesService.
-func (s *Shipper) serveLastWrites(
+func (s *stopper) serveLastWrites(
 	ctx context.Context,
 	_ flotilla.NodeID,
 	request lastWritesRequest,
@@ -154,23 +166,23 @@ func (s *Shipper) serveLastWrites(
 	if reply.Index == 0 {
 		reply.Index = s.lastWriteOf(id)
 	}
-	if !s.hasShippedAnyGroup(id, reply.Index) {
+	if !s.coverage.hasShippedAnyGroup(id, reply.Index) {
 		// A snapshot that is under way may be enough.
-		if s.host.View().NameOf(id) == "" && !s.jobs.has(id) {
-			s.jobs.hurried.Store(id, nil)
+		if s.host.View().NameOf(id) == "" && !s.uploadJobs.has(id) {
+			s.saver.hurried.Store(id, nil)
 		}
-		s.shipNow(ctx)
+		s.trigger.shipNow(ctx)
 	}
 	reply.Failing = s.workErrors.first(workShipping, workKeyspace, workBases, workCatalog, workSnapshots) != ""
-	if !s.hasShippedAnyGroup(id, reply.Index) {
+	if !s.coverage.hasShippedAnyGroup(id, reply.Index) {
 		return reply, nil
 	}
 
 	// The next request cannot take over a slow look if the position moves, so wait for it here.
-	at, _, _ := s.tracker.position(id)
+	at, _, _ := s.positions.position(id)
 	err := errLookPending
 	for tries := 0; err == errLookPending && tries < stopLookTries; tries++ {
-		err = s.confirmStored(ctx, at)
+		err = s.looks.confirmStored(ctx, at)
 	}
 	reply.IsShipped = err == nil
 	reply.Failing = reply.Failing || (err != nil && err != errLookPending && err != errMissingAtLocation)
@@ -179,7 +191,7 @@ func (s *Shipper) serveLastWrites(
 
 // confirmLead reports whether this node leads the group of request, and has all its acknowledged
 // writes, as well as the caller's catalog.
-func (s *Shipper) confirmLead(ctx context.Context, request lastWritesRequest) bool {
+func (s *stopper) confirmLead(ctx context.Context, request lastWritesRequest) bool {
 	id := request.Group
 	if r, here := s.host.Replica(id); !here || (r.Leader != wire.NoNode && !s.leads(id)) {
 		return false
@@ -195,11 +207,11 @@ func (s *Shipper) confirmLead(ctx context.Context, request lastWritesRequest) bo
 }
 
 // lastWriteOf returns the index that the backup must reach to have the local replica's state.
-func (s *Shipper) lastWriteOf(id flotilla.GroupID) flotilla.Index {
+func (s *stopper) lastWriteOf(id flotilla.GroupID) flotilla.Index {
 	if id == wire.MetadataGroup {
 		return s.host.View().Applied
 	}
-	if m := s.node.Store().Lookup(id); m != nil {
+	if m := s.keyspaces.Store().Lookup(id); m != nil {
 		index, _ := m.Latest()
 		return index
 	}
@@ -207,20 +219,20 @@ func (s *Shipper) lastWriteOf(id flotilla.GroupID) flotilla.Index {
 }
 
 // hasShippedAnyGroup is like hasShipped, but also for the groups that are saved as snapshots.
-func (s *Shipper) hasShippedAnyGroup(id flotilla.GroupID, index flotilla.Index) bool {
-	if s.host.View().NameOf(id) != "" {
-		return s.hasShipped(id, index)
+func (c *coverage) hasShippedAnyGroup(id flotilla.GroupID, index flotilla.Index) bool {
+	if c.host.View().NameOf(id) != "" {
+		return c.hasShipped(id, index)
 	}
-	series := s.syncSeries()
-	if s.audits.of(id).Baseless {
+	series := c.positions.syncSeries()
+	if c.audits.of(id).Baseless {
 		return false
 	}
 	if id == wire.MetadataGroup {
-		saved := s.jobs.lastCatalogOf(series)
+		saved := c.saver.lastCatalogOf(series)
 		return saved != nil && saved.Applied >= index
 	}
-	at, known, _ := s.tracker.position(id)
-	return known && at.Index >= index && !s.isUnverified(id)
+	at, known, _ := c.positions.position(id)
+	return known && at.Index >= index && !c.forks.isUnverified(id)
 }
 
 // refuseStop returns the error that refuses a stop because of the group g. It takes the reason from

@@ -54,11 +54,11 @@ func TestBackupKnowsOfAWriteThatOnlyAFollowerHasCommitted(t *testing.T) {
 		c.putAndShip(g, "first")
 		leader := c.leader(g)
 		claimsLatest := func() bool {
-			all, err := leader.serveProgress(t.Context(), 0, peerrpc.None{})
+			all, err := leader.auditor.serveProgress(t.Context(), 0, peerrpc.None{})
 			check(t, err)
 			return all.Of[0].Leads
 		}
-		if behind := leader.keyspaceStatus(g).BehindSeconds; behind != 0 || !claimsLatest() {
+		if behind := leader.reporter.keyspaceStatus(g).BehindSeconds; behind != 0 || !claimsLatest() {
 			t.Fatalf("before the write, the backup is %v s behind, or the leader is not steady", behind)
 		}
 
@@ -67,12 +67,12 @@ func TestBackupKnowsOfAWriteThatOnlyAFollowerHasCommitted(t *testing.T) {
 			t.Error("an audit would record that the backup is complete")
 		}
 		c.wait(50 * time.Millisecond)
-		if behind := leader.keyspaceStatus(g).BehindSeconds; behind < 0.05 {
+		if behind := leader.reporter.keyspaceStatus(g).BehindSeconds; behind < 0.05 {
 			t.Errorf("the status says that the backup is %v s behind", behind)
 		}
 
 		time.AfterFunc(50*time.Millisecond, c.net.Heal)
-		check(t, leader.Configure(t.Context(), catalog.Backup{}))
+		check(t, leader.configurer.Configure(t.Context(), catalog.Backup{}))
 		if got, err := c.restored("a", Moment{}); err != nil || got.revision != revision {
 			t.Errorf("the ended backup has revision %d, want %d: %v", got.revision, revision, err)
 		}
@@ -82,7 +82,7 @@ func TestBackupKnowsOfAWriteThatOnlyAFollowerHasCommitted(t *testing.T) {
 // expectStopRefused asks s to stop the backup, which must go on for the reason why.
 func (c *cluster) expectStopRefused(s *Shipper, why string) {
 	c.t.Helper()
-	err := s.Configure(c.t.Context(), catalog.Backup{})
+	err := s.configurer.Configure(c.t.Context(), catalog.Backup{})
 	if wire.CodeOf(err) != wire.CodeUnsafe || !strings.Contains(err.Error(), why) {
 		c.t.Errorf("the stop returned %v, want a refusal with %q", err, why)
 	}
@@ -104,7 +104,7 @@ func TestStopWaitsForTheWritesOfALeaderThatIsCutOff(t *testing.T) {
 		revision := c.putUnheard(c.leader(g), g)
 
 		// The two others elect a leader, which ships the write.
-		check(t, steward.Configure(t.Context(), catalog.Backup{}))
+		check(t, steward.configurer.Configure(t.Context(), catalog.Backup{}))
 		if got, err := c.restored("a", Moment{}); err != nil || got.revision != revision {
 			t.Errorf("the ended backup has revision %d, want %d: %v", got.revision, revision, err)
 		}
@@ -119,7 +119,7 @@ func TestStopIsRefusedWhileTheBucketIsDown(t *testing.T) {
 		c.expectStopRefused(c.nodes[1], "uploads fail, and the last writes of keyspace a may be missing")
 
 		c.setBucketUp(true)
-		check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{}))
+		check(t, c.nodes[1].configurer.Configure(t.Context(), catalog.Backup{}))
 		c.expect("a", Moment{}, last)
 	})
 }
@@ -129,7 +129,7 @@ func TestForceStopsABackupWhoseBucketIsDown(t *testing.T) {
 		g := c.createBackedUp("a")
 		c.setBucketUp(false)
 		c.apply(g, put("k", "not uploaded", 0))
-		check(t, c.nodes[1].ForceStop(t.Context()))
+		check(t, c.nodes[1].stopper.ForceStop(t.Context()))
 		if b := c.nodes[1].host.View().Backup(); !b.IsZero() {
 			t.Errorf("the backup still goes to %s", b.To)
 		}
@@ -141,7 +141,7 @@ func TestStopSucceedsBesideAClientThatKeepsWriting(t *testing.T) {
 		g := c.createBackedUp("a")
 		before := c.apply(g, put("k", "before", 0))
 		stopped := make(chan error)
-		go func() { stopped <- c.nodes[1].Configure(t.Context(), catalog.Backup{}) }()
+		go func() { stopped <- c.nodes[1].configurer.Configure(t.Context(), catalog.Backup{}) }()
 		for isRunning := true; isRunning; {
 			select {
 			case err := <-stopped:
@@ -170,8 +170,8 @@ func TestStopSavesAGroupOfKVBeforeItsIntervalHasPassed(t *testing.T) {
 			check(t, err)
 		}
 
-		check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{}))
-		newest, err := c.reader().newestSnapshots(t.Context())
+		check(t, c.nodes[1].configurer.Configure(t.Context(), catalog.Backup{}))
+		newest, err := newestSnapshots(t.Context(), c.reader())
 		if err != nil || newest[1].To < last.Index {
 			t.Errorf("the ended backup reaches index %d of %d: %v", newest[1].To, last.Index, err)
 		}
@@ -210,9 +210,9 @@ func TestStopUploadsAgainWhatTheBucketHasLost(t *testing.T) {
 			check(t, os.RemoveAll(found[0]))
 		}
 
-		check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{}))
+		check(t, c.nodes[1].configurer.Configure(t.Context(), catalog.Backup{}))
 		c.expect("a", Moment{}, last)
-		if newest, err := c.reader().newestSnapshots(t.Context()); err != nil || len(newest) != 2 {
+		if newest, err := newestSnapshots(t.Context(), c.reader()); err != nil || len(newest) != 2 {
 			t.Errorf("the backup has snapshots of %d groups, want the catalog and kv: %v", len(newest), err)
 		}
 	})
@@ -223,7 +223,7 @@ func TestLeaderWithAnOlderCatalogConfirmsNoStop(t *testing.T) {
 		s, g := c.nodes[1], c.createBackedUp("a")
 		for ahead, want := range []bool{true, false} {
 			request := lastWritesRequest{Group: g, Catalog: s.host.View().Applied + flotilla.Index(ahead)}
-			if reply, err := s.serveLastWrites(t.Context(), 1, request); err != nil || reply.IsShipped != want {
+			if reply, err := s.stopper.serveLastWrites(t.Context(), 1, request); err != nil || reply.IsShipped != want {
 				t.Errorf("a caller whose catalog is %d ahead gets %+v, %v", ahead, reply, err)
 			}
 		}
@@ -241,7 +241,7 @@ func TestStopMakesAnEmptiedBucketRestorable(t *testing.T) {
 				check(t, os.RemoveAll(filepath.Join(c.source.URL, e.Name())))
 			}
 		}
-		check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{}))
+		check(t, c.nodes[1].configurer.Configure(t.Context(), catalog.Backup{}))
 		c.expect("a", Moment{}, last)
 	})
 }
@@ -257,7 +257,7 @@ func TestStopSavesAWholeCatalogIfItsAnchorIsLost(t *testing.T) {
 				check(t, os.Remove(filepath.Join(c.source.URL, p.spare.Key)))
 			}
 		}
-		check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{}))
+		check(t, c.nodes[1].configurer.Configure(t.Context(), catalog.Backup{}))
 		if saved := c.savedCatalogs(); saved[len(saved)-1].isDiff() {
 			t.Error("the newest catalog builds on one that is lost")
 		}

@@ -59,8 +59,11 @@ type logEntry struct {
 	Time int64
 }
 
+// logService describes entries of the local Raft logs to other nodes.
+type logService struct{ *Node }
+
 // serveEntries answers entriesService from this node's logs.
-func (s *Shipper) serveEntries(_ context.Context, _ flotilla.NodeID, q logEntries) (reply logEntries, _ error) {
+func (s *logService) serveEntries(_ context.Context, _ flotilla.NodeID, q logEntries) (reply logEntries, _ error) {
 	for _, e := range q.Of {
 		r, here := s.host.Replica(e.Group)
 		g := s.host.Group(e.Group)
@@ -108,7 +111,7 @@ type backupEnd struct {
 // findInSurvivorLogs checks, for each of the ends, whether some survivor's log has every write that
 // the backup has. It stores the result in the end's field held. It asks each node about many groups
 // in one call, at most perGossip of them.
-func (s *Shipper) findInSurvivorLogs(ctx context.Context, ends []*backupEnd) error {
+func (cr *Comparer) findInSurvivorLogs(ctx context.Context, ends []*backupEnd) error {
 	asked := map[flotilla.NodeID][]logEntry{}
 	byGroup := map[flotilla.GroupID]*backupEnd{}
 	for _, c := range ends {
@@ -120,7 +123,7 @@ func (s *Shipper) findInSurvivorLogs(ctx context.Context, ends []*backupEnd) err
 
 	for node, entries := range asked {
 		for some := range slices.Chunk(entries, perGossip) {
-			logs, err := s.describeLogs(ctx, node, some)
+			logs, err := cr.describeLogs(ctx, node, some)
 			if err != nil {
 				return err
 			}
@@ -148,12 +151,12 @@ func (s *Shipper) findInSurvivorLogs(ctx context.Context, ends []*backupEnd) err
 }
 
 // describeLogs asks a node to describe the given entries of its logs.
-func (s *Shipper) describeLogs(ctx context.Context, node flotilla.NodeID, entries []logEntry) ([]logEntry, error) {
-	reply, err := entriesService.Call(ctx, s.host, node, logEntries{entries})
+func (cr *Comparer) describeLogs(ctx context.Context, node flotilla.NodeID, entries []logEntry) ([]logEntry, error) {
+	reply, err := entriesService.Call(ctx, cr.host, node, logEntries{entries})
 	// The error CodeStaleEpoch means that group 0 has just got a new leader, which has raised the
 	// cluster's epoch. Try again until this node has caught up with that.
 	for flotilla.CodeOf(err) == wire.CodeStaleEpoch && syncutil.Sleep(ctx, pollInterval) == nil {
-		reply, err = entriesService.Call(ctx, s.host, node, logEntries{entries})
+		reply, err = entriesService.Call(ctx, cr.host, node, logEntries{entries})
 	}
 	if err != nil {
 		return nil, fmt.Errorf("node %d does not say what its logs have: %w", node, err)

@@ -96,7 +96,7 @@ func TestStatusSaysHowToKeepAKeyspaceWhoseDeletionWaits(t *testing.T) {
 	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
 		expectAdvice := func(want string) {
 			t.Helper()
-			found := c.nodes[1].node.Findings()
+			found := c.nodes[1].keyspaces.Findings()
 			advises := func(f protocol.Finding) bool { return f.Code == "replaced_kept" && strings.Contains(f.Next, want) }
 			if !slices.ContainsFunc(found, advises) {
 				t.Errorf("no advice has %q: %+v", want, found)

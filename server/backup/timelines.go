@@ -169,7 +169,7 @@ func describeTimelines(
 // operator, so a failure is no error.
 func (f *foundTimeline) name(ctx context.Context, b bucket.Bucket) string {
 	if f.nameObject.Size > 0 {
-		if name, err := fetch(ctx, b, f.nameObject.Key, 0, min(f.nameObject.Size, maxNameBytes)); err == nil {
+		if name, err := Fetch(ctx, b, f.nameObject.Key, 0, min(f.nameObject.Size, maxNameBytes)); err == nil {
 			return string(name)
 		}
 	}
@@ -323,7 +323,7 @@ func ranAlongside(ctx context.Context, b bucket.Bucket, earlier, later Timeline)
 	earlierID, _ := records.ParseID(earlier.ID)
 	laterID, _ := records.ParseID(later.ID)
 	// Life.Last lacks the packs that were just sorted, but the inventory has their times.
-	recorded, err := readerOf(b, earlierID).readInventory(ctx)
+	recorded, err := NewReader(b, earlierID).readInventory(ctx)
 	if err != nil && !errors.Is(err, errInventoryUnusable) {
 		return false, err
 	}

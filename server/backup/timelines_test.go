@@ -52,8 +52,8 @@ func TestRebootstrappedClusterKeepsThePreviousBackup(t *testing.T) {
 			c.replaceDisks("")
 			c.startAll()
 			g := c.createBackedUp("a")
-			check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{}))
-			check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{To: t.TempDir()}))
+			check(t, c.nodes[1].configurer.Configure(t.Context(), catalog.Backup{}))
+			check(t, c.nodes[1].configurer.Configure(t.Context(), catalog.Backup{To: t.TempDir()}))
 			c.wait(shipInterval)
 			// neither a stop nor a temporary change of location begins a timeline
 			c.configure(catalog.Backup{KeepSeconds: 60})
@@ -134,10 +134,10 @@ func TestPieceThatAPeerRemembersIsNoFork(t *testing.T) {
 		c.apply(g, put("k", "v", 0))
 		c.wait(2 * shipInterval)
 		s := c.leader(g)
-		at, _, _ := s.tracker.position(g)
-		s.tracker.mu.Lock()
-		delete(s.tracker.positions, g)
-		s.tracker.mu.Unlock()
+		at, _, _ := s.positions.position(g)
+		s.positions.mu.Lock()
+		delete(s.positions.positions, g)
+		s.positions.mu.Unlock()
 		last := records.Extent{
 			Group:    g,
 			Name:     "a",
@@ -145,12 +145,13 @@ func TestPieceThatAPeerRemembersIsNoFork(t *testing.T) {
 			Revision: at.Revision,
 			Last:     time.Now().Add(-2 * maxClockSkew).UnixMilli(),
 		}
-		h, _ := s.lockForkDetector()
+		h := s.forks
+		h.lock()
 		h.unverified[g] = unverifiedPiece{last, time.Now().UnixMilli()}
 		h.mu.Unlock()
 		c.wait(3 * shipInterval)
-		if forks := c.files("forks/*"); len(forks) > 0 || s.isUnverified(g) {
-			t.Errorf("the folder has the forks %v, and the piece is unverified: %v", forks, s.isUnverified(g))
+		if forks := c.files("forks/*"); len(forks) > 0 || s.forks.isUnverified(g) {
+			t.Errorf("the folder has the forks %v, and the piece is unverified: %v", forks, s.forks.isUnverified(g))
 		}
 	})
 }
@@ -161,7 +162,7 @@ func TestMixedHistoriesAreRefused(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		past := c.threeRuns(catalog.Backup{})
 		r := c.reader()
-		histories, err := r.histories(t.Context(), "a")
+		histories, err := historiesNamed(t.Context(), r, "a")
 		check(t, err)
 		to := &target{bucket: r.bucket, timelineID: r.timelineID}
 		dropInventory(t, to)
@@ -243,7 +244,7 @@ func TestStatusReportsMixedHistories(t *testing.T) {
 		c.wait(shipInterval)
 		to, err := s.open(s.host.View().Backup())
 		check(t, err)
-		at, _, _ := s.tracker.position(g)
+		at, _, _ := s.positions.position(g)
 		e := records.Extent{
 			Kind:     records.KindChanges,
 			Group:    g,
@@ -257,11 +258,11 @@ func TestStatusReportsMixedHistories(t *testing.T) {
 			return w.AddSmall(e, records.Ties{}, content)
 		}))
 		for _, want := range [][]string{{"backup_incomplete"}, nil} {
-			check(t, s.audit(t.Context(), to))
+			check(t, s.auditor.audit(t.Context(), to))
 			if !slices.Equal(c.findings(), want) {
 				t.Errorf("the findings are %v, want %v", c.findings(), want)
 			}
-			if whole := s.keyspaceStatus(g).Whole; whole.IsZero() != (want != nil) {
+			if whole := s.reporter.keyspaceStatus(g).Whole; whole.IsZero() != (want != nil) {
 				t.Errorf("with the findings %v, the backup was last seen whole at %v", want, whole)
 			}
 			check(t, to.bucket.Delete(t.Context(), []string{e.Key(to.timelineID)}))

@@ -77,7 +77,7 @@ type timeOrder struct {
 }
 
 // newTimeOrder returns a timeline in which all pieces of a group are pending.
-func newTimeOrder(history *keyspaceHistory) *timeOrder {
+func newTimeOrder(history *History) *timeOrder {
 	t := &timeOrder{pending: append(history.history(), history.ofKind(records.KindSnapshot)...)}
 	// Begin with the time of the first base, because the pause between it and the first command may
 	// hide a jump of the clock.

@@ -63,9 +63,9 @@ type appliedPoint struct {
 //     twice, which is harmless.
 type tracker struct {
 	mu sync.Mutex
-	// series identifies the present run of the backup, and comes from the backup's settings. It is
+	// ofSeries identifies the present run of the backup, and comes from the backup's settings. It is
 	// 0 while there is no backup. Positions of another series are ignored.
-	series    uint64
+	ofSeries  uint64
 	positions map[flotilla.GroupID]position
 	// backlogs has the groups with a local replica that may have something to ship, and their
 	// applied points, oldest first.
@@ -98,7 +98,7 @@ type backlog struct {
 func (t *tracker) reset(series uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.series = series
+	t.ofSeries = series
 	t.positions = map[flotilla.GroupID]position{}
 	t.backlogs = map[flotilla.GroupID]*backlog{}
 	t.counts.changes++
@@ -141,7 +141,7 @@ func (t *tracker) hasTakenOver(g flotilla.GroupID, now int64) bool {
 func (t *tracker) applied(g flotilla.GroupID, index flotilla.Index, revision, now int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.series == 0 || index <= t.positions[g].Index {
+	if t.ofSeries == 0 || index <= t.positions[g].Index {
 		return
 	}
 
@@ -208,7 +208,7 @@ func timeOf(c flotilla.Command, appliedPoints []appliedPoint, now int64) int64 {
 func (t *tracker) merge(series uint64, positions []position) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if series != t.series {
+	if series != t.ofSeries {
 		return
 	}
 
@@ -330,7 +330,7 @@ func (t *tracker) neededAfter(g flotilla.GroupID) (flotilla.Index, bool) {
 func (t *tracker) all() (series uint64, positions []position) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.series, slices.Collect(maps.Values(t.positions))
+	return t.ofSeries, slices.Collect(maps.Values(t.positions))
 }
 
 // version returns a value that changes when the positions do.

@@ -43,26 +43,33 @@ type unverifiedPiece struct {
 	StartedAt int64
 }
 
+// pieceVerifier compares the last pieces in the folder with the local logs.
+type pieceVerifier struct {
+	*Node
+	positions *Positions
+	forks     *forkDetector
+}
+
 // verifyPieces checks the unverified pieces against the local replicas. It removes those that match
 // from s.forkDetector.unverified. It returns a description of the first fork that it finds, or "".
-func (s *Shipper) verifyPieces(ctx context.Context, t *target, unverified []unverifiedPiece) (fork string) {
-	stored := &storedEnds{shipper: s, target: t, ctx: ctx}
+func (v *pieceVerifier) verifyPieces(ctx context.Context, t *target, unverified []unverifiedPiece) (fork string) {
+	stored := &storedEnds{node: v.Node, target: t, ctx: ctx}
 	ctx, cancel := context.WithTimeout(ctx, shipInterval)
 	defer cancel()
-	confirmed := sync.OnceValue(func() bool { return s.confirmCatalog(ctx) })
+	confirmed := sync.OnceValue(func() bool { return v.confirmCatalog(ctx) })
 	for _, pending := range unverified {
 		last := pending.Last
-		if isForeign(s.host.View(), last) {
+		if isForeign(v.host.View(), last) {
 			// The piece contradicts the catalog, for example because the catalog does not know its
 			// group. The local catalog may only have been behind, so check again once it is
 			// confirmed to be up to date.
-			if confirmed() && isForeign(s.host.View(), last) {
+			if confirmed() && isForeign(v.host.View(), last) {
 				return fmt.Sprintf("its %s does not match the catalog", subjectOf(last))
 			}
 			continue
 		}
 
-		switch s.judgePiece(ctx, t, pending, stored) {
+		switch v.judgePiece(ctx, t, pending, stored) {
 		case pieceUndecided:
 			continue
 		case pieceAheadOfLog:
@@ -71,9 +78,7 @@ func (s *Shipper) verifyPieces(ctx context.Context, t *target, unverified []unve
 			return fmt.Sprintf("its %s had other commands at %s", subjectOf(last), formatTime(last.Last))
 		case pieceAccepted:
 		}
-		s.forkDetector.mu.Lock()
-		delete(s.forkDetector.unverified, last.Group)
-		s.forkDetector.mu.Unlock()
+		v.forks.markVerified(last.Group)
 	}
 	return ""
 }
@@ -90,23 +95,23 @@ const (
 
 // judgePiece checks one piece against the local replica of its group. If the piece matches and
 // shipping cannot go on from the group's position, it also moves that position to the piece's end.
-func (s *Shipper) judgePiece(ctx context.Context, t *target, pending unverifiedPiece, stored *storedEnds) pieceVerdict {
+func (v *pieceVerifier) judgePiece(ctx context.Context, t *target, pending unverifiedPiece, stored *storedEnds) pieceVerdict {
 	last := pending.Last
-	at, known, _ := s.tracker.position(last.Group)
-	r, here := s.host.Replica(last.Group)
+	at, known, _ := v.positions.position(last.Group)
+	r, here := v.host.Replica(last.Group)
 	remembered := known && at.Index >= last.To // a node remembers shipping the piece
-	if remembered || isDeleted(s.host.View(), last.Group) {
+	if remembered || isDeleted(v.host.View(), last.Group) {
 		return pieceAccepted
 	}
 	if !here || r.Err != nil {
 		return pieceUndecided
 	}
 
-	if s.replicaIsBehind(last) {
+	if v.replicaIsBehind(last) {
 		// The replica may only be lagging. There is a fork only if it leads and has all that was
 		// committed. hasAllCommitted takes time, so the other two checks are repeated after it.
-		upToDate := s.leads(last.Group) && s.hasAllCommitted(ctx, last)
-		if upToDate && s.leads(last.Group) && s.replicaIsBehind(last) {
+		upToDate := v.leads(last.Group) && v.hasAllCommitted(ctx, last)
+		if upToDate && v.leads(last.Group) && v.replicaIsBehind(last) {
 			return pieceAheadOfLog
 		}
 		return pieceUndecided
@@ -114,21 +119,21 @@ func (s *Shipper) judgePiece(ctx context.Context, t *target, pending unverifiedP
 	if last.Group == wire.MetadataGroup {
 		return pieceAccepted // The pieces of the other groups show its forks (isForeign).
 	} else if last.Name == "" {
-		return s.judgeSnapshot(last, stored)
+		return v.judgeSnapshot(last, stored)
 	}
-	if s.wasOverwritten(pending) || (known && s.hasFewerCommands(last, at)) {
+	if v.wasOverwritten(pending) || (known && v.hasFewerCommands(last, at)) {
 		return pieceDiffersFromLog
 	}
-	if verdict := s.judgeLastEntry(pending, stored); verdict != pieceAccepted {
+	if verdict := v.judgeLastEntry(pending, stored); verdict != pieceAccepted {
 		return verdict
 	}
 
 	// The piece matches. If the position is lost, or the log does not reach back to it, go on from
 	// the end of the piece. Do not do that if the backup has been begun anew since this node
 	// started, which gives it another Series. Every keyspace must then upload a new full copy.
-	positionUnusable := !known || s.hasCompacted(at)
-	if positionUnusable && t.settings.Series == s.seriesAtStart {
-		s.resume(t, last)
+	positionUnusable := !known || v.hasCompacted(at.Group, at.Index)
+	if positionUnusable && t.settings.Series == v.positions.seriesAtStart {
+		v.resume(t, last)
 	}
 	return pieceAccepted
 }
@@ -140,27 +145,25 @@ func (s *Shipper) judgePiece(ctx context.Context, t *target, pending unverifiedP
 // entry, so one that is older than this node's start was in its log by then. The exception is a
 // leader that was still catching up at its start, when no node remembers the snapshot either. That
 // only begins a timeline needlessly.
-func (s *Shipper) judgeSnapshot(end records.Extent, stored *storedEnds) pieceVerdict {
+func (v *pieceVerifier) judgeSnapshot(end records.Extent, stored *storedEnds) pieceVerdict {
 	theirs, err := stored.commandAt(end)
 	if err != nil {
 		return pieceUndecided
 	}
 	id := theirs.id
-	commands, last, err := s.host.Group(end.Group).Commands(max(id.Index, 1)-1, id.Index, 1)
+	commands, last, err := v.host.Group(end.Group).Commands(max(id.Index, 1)-1, id.Index, 1)
 	if id.Term == 0 {
 		return pieceAccepted // The snapshot names no command.
 	} else if err == nil && last == id.Index && lastOf(commands).Term != id.Term {
 		return pieceDiffersFromLog
 	}
 
-	detector, _ := s.lockForkDetector()
-	logEnd, isKnown := detector.logEnds[end.Group]
-	isFromBeforeStart := end.Last < detector.startedAt.UnixMilli()
-	detector.mu.Unlock()
+	startedAt, logEnd, isKnown := v.forks.stateAtStart(end.Group)
+	isFromBeforeStart := end.Last < startedAt
 	switch {
 	case !isKnown || !isFromBeforeStart || id.Index <= logEnd:
 		return pieceAccepted
-	case s.leads(end.Group):
+	case v.leads(end.Group):
 		return pieceDiffersFromLog
 	}
 	return pieceUndecided
@@ -168,30 +171,29 @@ func (s *Shipper) judgeSnapshot(end records.Extent, stored *storedEnds) pieceVer
 
 // confirmCatalog reports whether the local catalog has every change that was acknowledged before
 // the call.
-func (s *Shipper) confirmCatalog(ctx context.Context) bool {
-	if !s.catalogHasLeader() {
+func (n *Node) confirmCatalog(ctx context.Context) bool {
+	if !n.catalogHasLeader() {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, gossipTimeout)
 	defer cancel()
 	// The settings are not needed. Reading them is linearizable, and so brings the local catalog up
 	// to date.
-	_, err := s.host.Admin().Settings(ctx)
+	_, err := n.host.Admin().Settings(ctx)
 	return err == nil
 }
 
-// hasCompacted reports whether the local log has dropped the entry after the position at. That
-// happens if the group was shipped further, but a crash came before the later position was stored.
-func (s *Shipper) hasCompacted(at position) bool {
-	_, _, err := s.host.Group(at.Group).Commands(at.Index, at.Index+1, 1)
+// hasCompacted reports whether the local log of g has dropped the entry after index.
+func (n *Node) hasCompacted(g flotilla.GroupID, index flotilla.Index) bool {
+	_, _, err := n.host.Group(g).Commands(index, index+1, 1)
 	return errors.Is(err, flotilla.ErrCompacted)
 }
 
 // replicaIsBehind reports whether the local replica has not reached the end of the piece with the
 // extent e, in its revision or in its commit index.
-func (s *Shipper) replicaIsBehind(e records.Extent) bool {
-	r, _ := s.host.Replica(e.Group)
-	if m := s.node.Store().Lookup(e.Group); m != nil {
+func (v *pieceVerifier) replicaIsBehind(e records.Extent) bool {
+	r, _ := v.host.Replica(e.Group)
+	if m := v.keyspaces.Store().Lookup(e.Group); m != nil {
 		if _, revision := m.Latest(); revision < e.Revision {
 			return true
 		}
@@ -201,8 +203,8 @@ func (s *Shipper) replicaIsBehind(e records.Extent) bool {
 
 // hasAllCommitted reports whether the local replica of e's group, which leads, has applied all that
 // the group had committed before the call. It finds out by making a linearizable read.
-func (s *Shipper) hasAllCommitted(ctx context.Context, e records.Extent) bool {
-	g := s.host.Group(e.Group)
+func (v *pieceVerifier) hasAllCommitted(ctx context.Context, e records.Extent) bool {
+	g := v.host.Group(e.Group)
 	// A group that is no keyspace has an unknown state machine, so no query can be made for it. But
 	// an export begins with a linearizable read too, so start one and abort it.
 	if e.Name == "" {
@@ -241,12 +243,12 @@ func (w *abortingWriter) Write([]byte) (int, error) {
 // For example, a piece ends at index 50 at 10:00, and the node started at 10:20. If the log's
 // command at index 50 was proposed at 10:25, it cannot be the one in the piece. If the node started
 // only at 14:00, any time from 11:00 on shows that.
-func (s *Shipper) wasOverwritten(pending unverifiedPiece) bool {
+func (v *pieceVerifier) wasOverwritten(pending unverifiedPiece) bool {
 	// Elections add entries without commands, so search back through up to this many entries.
 	// Commands(index-1, index, 1) reads just the entry at index.
 	const lookBack = 16
 	for index := pending.Last.To; index > 0 && index+lookBack > pending.Last.To; index-- {
-		if commands, _, _ := s.host.Group(pending.Last.Group).Commands(index-1, index, 1); len(commands) > 0 {
+		if commands, _, _ := v.host.Group(pending.Last.Group).Commands(index-1, index, 1); len(commands) > 0 {
 			proposedAt, _ := mvccwire.ReadTime(commands[0].Data)
 			pieceTime := pending.Last.Last
 			tooLate := min(pending.StartedAt, pieceTime+maxClockSkew.Milliseconds())
@@ -259,9 +261,9 @@ func (s *Shipper) wasOverwritten(pending unverifiedPiece) bool {
 // judgeLastEntry compares the end of a piece with the log's entry at the same index. It detects a
 // fork that wasOverwritten misses, because the nodes have restarted since they took the other
 // commands. It reads from the bucket only if the times leave a doubt.
-func (s *Shipper) judgeLastEntry(pending unverifiedPiece, stored *storedEnds) pieceVerdict {
+func (v *pieceVerifier) judgeLastEntry(pending unverifiedPiece, stored *storedEnds) pieceVerdict {
 	end := pending.Last
-	commands, last, err := s.host.Group(end.Group).Commands(max(end.To, 1)-1, end.To, 1)
+	commands, last, err := v.host.Group(end.Group).Commands(max(end.To, 1)-1, end.To, 1)
 	if err != nil || last != end.To {
 		return pieceAccepted // The log has nothing to compare.
 	}
@@ -286,7 +288,7 @@ func (s *Shipper) judgeLastEntry(pending unverifiedPiece, stored *storedEnds) pi
 	// A release before 0.8 has encrypted the piece, so only the times are left. The clock of a
 	// command's proposer may have been a little ahead, and the base of a keyspace that has lost
 	// its name is dated back (baseOf).
-	g, _ := s.host.View().FindGroup(end.Group)
+	g, _ := v.host.View().FindGroup(end.Group)
 	mayBeDatedBack := end.Kind == records.KindBase && g.Stage().IsSetAside()
 	if !mayBeDatedBack && end.Last < pending.StartedAt && proposedAt > end.Last+ordinarySkew {
 		return pieceDiffersFromLog
@@ -297,9 +299,9 @@ func (s *Shipper) judgeLastEntry(pending unverifiedPiece, stored *storedEnds) pi
 // storedEnds reads the last pieces of groups during one call of verifyPieces. It lists the
 // folder at most once. That may take long, so ctx lacks the time limit of that call.
 type storedEnds struct {
-	shipper *Shipper
-	target  *target
-	ctx     context.Context
+	node   *Node
+	target *target
+	ctx    context.Context
 
 	// reader is nil before the listing, whose results are pieces and err.
 	reader *Reader
@@ -309,12 +311,12 @@ type storedEnds struct {
 
 // commandAt returns what can be read of the last command in the piece with the extent end.
 func (e *storedEnds) commandAt(end records.Extent) (storedCommand, error) {
-	ctx, cancel := e.shipper.whileFollowed(e.ctx, e.target.settings)
+	ctx, cancel := e.node.whileFollowed(e.ctx, e.target.settings)
 	defer cancel()
 	if e.reader == nil {
-		e.reader, e.pieces = readerOf(e.target.bucket, e.target.timelineID), map[records.Extent]piece{}
-		defer e.target.comparisons.share(e.reader)()
-		e.err = e.reader.eachGroup(ctx, newestState, func(history *keyspaceHistory) error {
+		e.reader, e.pieces = e.target.reader(), map[records.Extent]piece{}
+		defer e.node.indexes.share(e.reader)()
+		e.err = e.reader.eachGroup(ctx, newestState, func(history *History) error {
 			furthest := history.findEnd().last.To
 			for _, p := range history.pieces {
 				if p.To == furthest {
@@ -341,8 +343,8 @@ func (e *storedEnds) commandAt(end records.Extent) (storedCommand, error) {
 // raises the revision by at most one. So if the piece is 10 revisions beyond the position and the
 // log has only 7 commands there, some are lost. hasFewerCommands reports true if the commands are
 // too few in that way, and all were proposed before the time of the piece's end.
-func (s *Shipper) hasFewerCommands(e records.Extent, at position) bool {
-	commands, last, err := s.host.Group(e.Group).Commands(at.Index, e.To, maxShareBytes)
+func (v *pieceVerifier) hasFewerCommands(e records.Extent, at position) bool {
+	commands, last, err := v.host.Group(e.Group).Commands(at.Index, e.To, maxShareBytes)
 	return err == nil &&
 		last == e.To &&
 		int64(len(commands)) < e.Revision-at.Revision &&
@@ -359,10 +361,10 @@ func (s *Shipper) hasFewerCommands(e records.Extent, at position) bool {
 //
 // Gap: a first base that the bucket stores only after the listing is no piece to resume from. The
 // next audit fills the gap before the second base, but only if the log still has the commands.
-func (s *Shipper) resume(t *target, e records.Extent) {
+func (v *pieceVerifier) resume(t *target, e records.Extent) {
 	// A keyspace that was deleted or replaced since is still shipped under its former name.
-	if g, _ := s.host.View().FindGroup(e.Group); g.OwnName() == e.Name && s.hasTimedCommandsAfter(e) {
-		s.tracker.merge(t.settings.Series, []position{{
+	if g, _ := v.host.View().FindGroup(e.Group); g.OwnName() == e.Name && v.hasTimedCommandsAfter(e) {
+		v.positions.merge(t.settings.Series, []position{{
 			Group:    e.Group,
 			Name:     e.Name,
 			Index:    e.To,
@@ -374,10 +376,10 @@ func (s *Shipper) resume(t *target, e records.Extent) {
 
 // hasTimedCommandsAfter reports whether the local log has all committed commands after the piece e,
 // and each has a time. It reads them in parts, because they may fill many packs.
-func (s *Shipper) hasTimedCommandsAfter(e records.Extent) bool {
-	r, _ := s.host.Replica(e.Group)
+func (v *pieceVerifier) hasTimedCommandsAfter(e records.Extent) bool {
+	r, _ := v.host.Replica(e.Group)
 	for after := e.To; after < r.Commit; {
-		commands, last, err := s.host.Group(e.Group).Commands(after, r.Commit, maxShareBytes)
+		commands, last, err := v.host.Group(e.Group).Commands(after, r.Commit, maxShareBytes)
 		if err != nil || last <= after || !allTimed(commands) {
 			return false
 		}

@@ -80,7 +80,7 @@ func (v *inventory) hasCatalog() bool {
 
 // newestSnapshot returns the newest snapshot that v lists of a group, or the zero piece.
 func (v *inventory) newestSnapshot(timeline wire.ClusterID, id wire.GroupID) piece {
-	history := keyspaceHistory{v.pieces(timeline, records.HistoryID{Group: id})}
+	history := History{v.pieces(timeline, records.HistoryID{Group: id})}
 	return lastPiece(history.ofKind(records.KindSnapshot))
 }
 
@@ -154,7 +154,7 @@ type listedEnd struct {
 // isZero reports whether there is no data. To alone does not tell: a base may be at index 0.
 func (end listedEnd) isZero() bool { return end == listedEnd{} }
 
-func (history *keyspaceHistory) end() (end listedEnd) {
+func (history *History) end() (end listedEnd) {
 	for _, p := range history.pieces {
 		if p.Kind != records.KindEnded && p.Kind != records.KindBegan {
 			end = listedEnd{max(end.To, p.To), max(end.Last, p.Last)}
@@ -171,7 +171,7 @@ func (run *auditRun) rememberLost(ctx context.Context, r *Reader, next, recorded
 	expiry := r.newExpiryCheck(run.view)
 	for id := range recorded.entries {
 		end, isListed := run.ends[id]
-		history := &keyspaceHistory{recorded.pieces(r.timelineID, id)}
+		history := &History{recorded.pieces(r.timelineID, id)}
 		if end.isZero() {
 			if expired, err := expiry.hasExpired(ctx, history); err != nil {
 				return err

@@ -17,11 +17,11 @@ import (
 func (c *cluster) saveAgain() (files []string) {
 	s, to := c.nodes[1], c.openTarget()
 	for id := range wire.GroupID(2) {
-		key, err := s.saveGroup(c.t.Context(), to, id)
+		key, err := s.saver.saveGroup(c.t.Context(), to, id)
 		check(c.t, err)
 		files = append(files, filepath.Join(c.source.URL, key))
 	}
-	check(c.t, s.audit(c.t.Context(), to))
+	check(c.t, s.auditor.audit(c.t.Context(), to))
 	return files
 }
 
@@ -43,7 +43,7 @@ func (c *cluster) expectLostSnapshots(keyspace wire.GroupID, forks []catalog.For
 			c.t.Errorf("at %v the faults are %q, and kv is %+v", at, all.Faults, kv)
 		}
 	}
-	found, err := c.openTarget().findLostChanges(ctx, c.nodes[1].host.View(), forks)
+	found, err := findLostChanges(ctx, c.openTarget().reader(), c.nodes[1].host.View(), forks)
 	if err != nil || (found != "") != lost {
 		c.t.Errorf("the lost changes are %q: %v", found, err)
 	}
@@ -89,7 +89,7 @@ func TestCatalogUnderALowerKeyIsNoLoss(t *testing.T) {
 		g, s := c.createBackedUp("a"), c.nodes[1]
 		c.saveAgain()
 		c.wait(time.Second)
-		s.tracker.reset(s.syncSeries()) // as after a crash
+		s.positions.reset(s.positions.syncSeries()) // as after a crash
 		c.saveAgain()
 		c.expectLostSnapshots(g, nil, false)
 	})

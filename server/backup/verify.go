@@ -235,7 +235,7 @@ func (x *verification) verifyGroups(ctx context.Context, a *account) (results []
 type suspect struct {
 	// replayed are the verdicts of the replays, and histories are what those could read.
 	replayed  []Verdict
-	histories []*keyspaceHistory
+	histories []*History
 	// losses are the verdicts that the account gives without a replay.
 	losses []Verdict
 }
@@ -348,21 +348,21 @@ func (s *suspect) isConfirmedBy(now *suspect) bool {
 }
 
 // countGaps returns how many chains of the history end at a gap.
-func (history *keyspaceHistory) countGaps() int {
+func (history *History) countGaps() int {
 	return len(slices.DeleteFunc(history.chains(), func(c chain) bool { return c.afterGap == nil }))
 }
 
 // historiesToVerify returns the histories of a name that are verified. For VerifyLatest those are
 // the ones of running keyspaces, and the last. If the last one's keyspace has lost the name, it
 // must have been asked for by that name.
-func (x *verification) historiesToVerify(a *account, name string) []*keyspaceHistory {
+func (x *verification) historiesToVerify(a *account, name string) []*History {
 	histories := a.historiesOf(name)
 	if !x.latest || len(histories) == 0 {
 		return histories
 	}
 	last := histories[len(histories)-1]
 	wantsLast := x.name != "" || a.newest.View == nil || ownershipOf(a.newest.View, last.id()) != formerOwner
-	var wanted []*keyspaceHistory
+	var wanted []*History
 	for _, history := range histories {
 		if x.isRunning(a, history.id()) || (history == last && wantsLast) {
 			wanted = append(wanted, history)
@@ -379,7 +379,7 @@ func (x *verification) isRunning(a *account, id records.HistoryID) bool {
 
 // replayHistory verifies one history. It returns only errors that would affect the other keyspaces
 // too.
-func (x *verification) replayHistory(ctx context.Context, history *keyspaceHistory) (results []Verdict, _ error) {
+func (x *verification) replayHistory(ctx context.Context, history *History) (results []Verdict, _ error) {
 	// A transient error means that sorting has just moved an object, or that a download was
 	// garbled. In that case the pieces are listed again, and reread repeats the verification.
 	err := reread(ctx, func() error {
@@ -414,7 +414,7 @@ func (x *verification) replayHistory(ctx context.Context, history *keyspaceHisto
 
 // partToVerify returns the part of a history that is to be verified. For VerifyLatest it drops all
 // bases but that of the newest chain.
-func (x *verification) partToVerify(history *keyspaceHistory) *keyspaceHistory {
+func (x *verification) partToVerify(history *History) *History {
 	c, found := history.newestChain()
 	if !x.latest || !found {
 		return history
@@ -428,7 +428,7 @@ func (x *verification) partToVerify(history *keyspaceHistory) *keyspaceHistory {
 
 // isRestorable reports whether the state at the end of c can be restored, if need be from other
 // pieces than those of c.
-func (r *Reader) isRestorable(ctx context.Context, history *keyspaceHistory, c chain) bool {
+func (r *Reader) isRestorable(ctx context.Context, history *History, c chain) bool {
 	s, err := r.replayWithFallback(ctx, history, c, Moment{})
 	return s != nil && errors.Join(err, s.Close()) == nil
 }

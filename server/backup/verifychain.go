@@ -15,12 +15,12 @@ import (
 // failed verdict.
 func (r *Reader) verifyHistory(
 	ctx context.Context,
-	history *keyspaceHistory,
+	history *History,
 	live map[wire.GroupID]flotilla.StateHash,
 ) (results []Verdict) {
 	chains, spans := history.chains(), history.spans()
 	// If there is no chain, err is the error that a restore would report.
-	_, err := chooseChain([]*keyspaceHistory{history}, Moment{})
+	_, err := chooseChain([]*History{history}, Moment{})
 	if len(chains) == 0 && len(history.ofKind(records.KindChanges)) > 0 {
 		return []Verdict{{Name: history.pieces[0].Name, Group: history.pieces[0].Group, Err: err}}
 	}
@@ -46,7 +46,7 @@ type checkpoint struct {
 }
 
 // checkpointsOf returns the checkpoints of the chain c, ordered by index.
-func (history *keyspaceHistory) checkpointsOf(c chain, live map[wire.GroupID]flotilla.StateHash) (points []checkpoint) {
+func (history *History) checkpointsOf(c chain, live map[wire.GroupID]flotilla.StateHash) (points []checkpoint) {
 	inChain := func(i flotilla.Index) bool { return c.base.To <= i && i <= c.end.To }
 	for _, base := range history.ofKind(records.KindBase) {
 		if base.Extent != c.base.Extent && inChain(base.To) {
@@ -71,7 +71,7 @@ func (history *keyspaceHistory) checkpointsOf(c chain, live map[wire.GroupID]flo
 // comparisons in v.
 func (r *Reader) verifyChain(
 	ctx context.Context,
-	history *keyspaceHistory,
+	history *History,
 	c chain,
 	live map[wire.GroupID]flotilla.StateHash,
 	v *Verdict,
@@ -169,7 +169,7 @@ func (r *Reader) rebase(ctx context.Context, s *State, base piece) error {
 
 // stages divides the history into chains that each lead from one base to the next. They serve to
 // estimate the scratch space, since a verification holds only one stage there at a time.
-func (history *keyspaceHistory) stages() (stages []chain) {
+func (history *History) stages() (stages []chain) {
 	bases := history.ofKind(records.KindBase)
 	changes := history.ofKind(records.KindChanges)
 	for i, base := range bases {

@@ -42,7 +42,7 @@ func (c *cluster) shipToVersionedBucket() *versionedRig {
 	c.source.Location = at
 	c.startAll()
 	to := catalog.Backup{To: at.URL, Endpoint: at.Endpoint, Region: at.Region, Credentials: at.Credentials}
-	check(c.t, c.nodes[1].Configure(c.t.Context(), to))
+	check(c.t, c.nodes[1].configurer.Configure(c.t.Context(), to))
 	v.healthy = <-found
 	v.send("PUT", "?versioning", "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>")
 	return v
@@ -55,7 +55,7 @@ func TestOldVersionsAreFoundUntilTheyExpire(t *testing.T) {
 		ship := func(g flotilla.GroupID) {
 			c.apply(g, put("k", "v", 0))
 			c.retry(func(_ context.Context, s *Shipper) error {
-				if s.keyspaceStatus(g).BehindSeconds > 0 {
+				if s.reporter.keyspaceStatus(g).BehindSeconds > 0 {
 					return errors.New("the backup is behind")
 				}
 				return nil

@@ -87,7 +87,7 @@ func eachWatermarkObject(
 		// An object of any other size is damaged.
 		var marks []records.Watermark
 		if sha256.Size < o.Size && o.Size <= records.MaxIndexBytes {
-			content, err := fetch(ctx, b, o.Key, 0, o.Size)
+			content, err := Fetch(ctx, b, o.Key, 0, o.Size)
 			if err == nil {
 				marks = records.DecodeWatermarks(content, timeline)
 			} else if !errors.Is(err, bucket.ErrMissing) && !errors.Is(err, storage.ErrArchived) {
@@ -102,9 +102,9 @@ func eachWatermarkObject(
 }
 
 // putWatermarks stores marks as a new object.
-func (s *Shipper) putWatermarks(ctx context.Context, t *target, marks watermarks) error {
+func (a *auditor) putWatermarks(ctx context.Context, t *target, marks watermarks) error {
 	content := records.EncodeWatermarks(slices.Collect(maps.Values(marks)), t.timelineID)
-	return t.bucket.Put(ctx, records.WatermarksKey(t.timelineID, s.host.NodeID(), time.Now()), bytes.NewReader(content))
+	return t.bucket.Put(ctx, records.WatermarksKey(t.timelineID, a.host.NodeID(), time.Now()), bytes.NewReader(content))
 }
 
 // dropFromWatermarks removes the watermarks of the groups ids, which are being purged. A recovery
@@ -135,12 +135,12 @@ func (r *Reader) dropFromWatermarks(ctx context.Context, ids []wire.GroupID) err
 // loadWatermarks reads from the bucket when an audit last found each keyspace's backup complete,
 // and records that as the latest result of an audit. It ignores errors, since the next audit gives
 // new results anyway.
-func (s *Shipper) loadWatermarks(ctx context.Context, t *target) {
+func (a *audits) loadWatermarks(ctx context.Context, t *target) {
 	ctx, cancel := context.WithTimeout(ctx, shipInterval)
 	defer cancel()
 	marks, _, _ := readWatermarks(ctx, t.bucket, t.timelineID)
 	for _, mark := range marks {
-		s.audits.setResult(auditResult{Group: mark.Group, Seen: mark.Seen})
+		a.setResult(auditResult{Group: mark.Group, Seen: mark.Seen})
 	}
 }
 

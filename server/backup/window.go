@@ -33,7 +33,7 @@ var errNoWindow = errors.New("the moment is in no window")
 
 // listAround returns the histories of one name with all pieces that a restore to m needs. known are
 // its histories by the inventory and the packs, oldest first. The error may be errNoWindow.
-func (r *Reader) listAround(ctx context.Context, known []*keyspaceHistory, m Moment) ([]*keyspaceHistory, error) {
+func (r *Reader) listAround(ctx context.Context, known []*History, m Moment) ([]*History, error) {
 	found := slices.Clone(known)
 	for i, history := range known {
 		if history.beginsBefore(m) {
@@ -59,7 +59,7 @@ func (r *Reader) listAround(ctx context.Context, known []*keyspaceHistory, m Mom
 
 // addWindow returns the history together with the window of m. If there is no window, as for a
 // keyspace that is younger than m, it adds all objects of the group.
-func (r *Reader) addWindow(ctx context.Context, history *keyspaceHistory, m Moment) (*keyspaceHistory, error) {
+func (r *Reader) addWindow(ctx context.Context, history *History, m Moment) (*History, error) {
 	folder := path.Dir(history.pieces[0].Key(r.timelineID)) + "/"
 	bases, err := r.listPieces(ctx, []string{folder + records.KindNames[records.KindBase] + "-"})
 	if err != nil {
@@ -87,7 +87,7 @@ func (r *Reader) addWindow(ctx context.Context, history *keyspaceHistory, m Mome
 }
 
 // basesAround returns the last base from which m is reached, and the base after it.
-func (history *keyspaceHistory) basesAround(m Moment) (base, next piece, found bool) {
+func (history *History) basesAround(m Moment) (base, next piece, found bool) {
 	bases := history.ofKind(records.KindBase)
 	for i := len(bases) - 2; i >= 0; i-- {
 		if m.isReachedFrom(bases[i]) {
@@ -131,7 +131,7 @@ func changesPrefixes(folder string, from, to, distance wire.Index) []string {
 }
 
 // with returns a copy of the history that also has the listed objects.
-func (history *keyspaceHistory) with(listed []piece) *keyspaceHistory {
+func (history *History) with(listed []piece) *History {
 	pieces := slices.Clone(history.pieces)
 	has := map[string]bool{}
 	for _, p := range pieces {
@@ -143,5 +143,5 @@ func (history *keyspaceHistory) with(listed []piece) *keyspaceHistory {
 			pieces = append(pieces, p)
 		}
 	}
-	return &keyspaceHistory{pieces}
+	return &History{pieces}
 }

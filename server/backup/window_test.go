@@ -17,7 +17,7 @@ import (
 // agedFolder is the folder of a busy keyspace, as far as listings show it.
 type agedFolder struct {
 	*pagedBucket
-	history keyspaceHistory
+	history History
 }
 
 // newAgedFolder makes changes for each half hour up to now, with as many commands as step returns.
@@ -54,7 +54,7 @@ func newAgedFolder(days int, step func() wire.Index) *agedFolder {
 }
 
 // restoreReads describes the objects that a restore to m replays, or its error.
-func restoreReads(histories []*keyspaceHistory, m Moment) string {
+func restoreReads(histories []*History, m Moment) string {
 	c, err := chooseChain(histories, m)
 	if err != nil {
 		return err.Error()
@@ -73,12 +73,12 @@ func (f *agedFolder) expectAsListed(t *testing.T, m Moment) int64 {
 	v := newInventory()
 	v.add(f.history.pieces...)
 	v.trim(f.history.id())
-	known := []*keyspaceHistory{{v.pieces(wire.ClusterID{}, f.history.id())}}
+	known := []*History{{v.pieces(wire.ClusterID{}, f.history.id())}}
 
 	f.pages.Store(0)
 	found, err := (&Reader{bucket: f}).listFor(t.Context(), known, m)
 	check(t, err)
-	if got, want := restoreReads(found, m), restoreReads([]*keyspaceHistory{&f.history}, m); got != want {
+	if got, want := restoreReads(found, m), restoreReads([]*History{&f.history}, m); got != want {
 		t.Fatalf("a restore to %v reads\n%s\nwant\n%s", m, got, want)
 	}
 	return f.pages.Load()

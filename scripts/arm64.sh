@@ -33,7 +33,7 @@ if [ "${1:-tests}" = tests ]; then
 	for_arm64 test -exec "$work/emulate" -tags integration -short ./raft/logstore/... ./raft/wire ./quictransport/... ./mvcc/...
 	# These are the tests of the other formats: their golden bytes, and the files that released versions have written.
 	for_arm64 test -exec "$work/emulate" -tags integration -run 'Golden|Format[0-9]|Release|Version[0-9]' \
-		./catalog/... ./client/protocol ./kv ./snapshotstream/... ./server/backup
+		./catalog/... ./client/protocol ./kv ./snapshotstream/... ./server/backup/...
 fi
 
 if [ "${1:-cluster}" = cluster ]; then

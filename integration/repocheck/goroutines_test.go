@@ -10,14 +10,16 @@ import (
 
 // worksForKeyspaces has the packages whose goroutines handle what tenants have written.
 var worksForKeyspaces = []string{
-	"mvcc", "server/keyspaces", "server/etcd", "server/backup", "internal/host/replica/repair", "internal/host/replica/hashcheck",
+	"mvcc", "server/keyspaces", "server/etcd", "internal/host/replica/repair", "internal/host/replica/hashcheck",
+	"server/backup", "server/backup/internal/contents", "server/backup/internal/local", "server/backup/internal/progress",
+	"server/backup/internal/ship", "server/backup/internal/timeline",
 }
 
 // mayStartUnguarded has the functions that start a goroutine or a timer without a guard.
 var mayStartUnguarded = []string{
 	// These only wait, cancel, count or free.
-	"repair.Repairer.serveState", "backup.Shipper.whileFollowed", "backup.download.try",
-	"backup.Shipper.Abandon", "backup.listingJobs[T].park", "backup.comparisons.keepIndexes", "keyspaces.askUntil",
+	"repair.Repairer.serveState", "local.Node.WhileFollowed", "contents.download.try",
+	"local.Node.Abandon", "local.ListingJobs[T].park", "contents.IndexCache.KeepIndexes", "keyspaces.askUntil",
 	"keyspaces.tempFiles.store", "etcd.conn.disconnectAt", "etcd.call.recvRequest",
 	"etcd.grpcReceiver.recvFrom", "etcd.conn.disconnectIfStarving", "etcd.conn.scheduleMove",
 	"etcd.passwordChecks.finish", "etcd.Server.callWhileAlive", "etcd.Server.Close", "etcd.workQueue.run",
@@ -27,7 +29,7 @@ var mayStartUnguarded = []string{
 	// These serve connections or the node, before any keyspace is known.
 	"etcd.listener.run", "repair.Directory.Run",
 	// These start work that guards each of its steps.
-	"backup.Start", "backup.beginListingJob", "etcd.Serve", "etcd.passwordChecks.join",
+	"ship.Start", "local.beginListingJob", "etcd.Serve", "etcd.passwordChecks.join",
 }
 
 // A panic in a goroutine without a guard ends the node for all tenants. The test goes by names,

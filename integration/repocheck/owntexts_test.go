@@ -49,7 +49,7 @@ var releasedMatches = map[string]string{
 	"internal/operator/disaster/ownmachines.go checkOwnMachines": "the plan of a node of 0.10",
 	"quictransport/ban.go Banned":                                "the text with which a peer closes a connection",
 	"server/admin.go changeSetting":                              "a client's arguments in Admin.Text",
-	"server/backup/probe.go prepareIfShared":                     "a path in the answer of any node to a probe",
+	"server/backup/internal/ship/probe.go prepareIfShared":       "a path in the answer of any node to a probe",
 	"server/etcd/refusallog.go explainRefusal":                   "the prefix of the etcd port's errors",
 	"server/etcd/refusals.go isRelayedMemoryRefusal":             "another node's refusal",
 	"server/revoke.go listRevocations":                           "a client's arguments in Admin.Text",

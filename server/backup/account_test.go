@@ -18,34 +18,36 @@ import (
 	testprobe "flotilla/internal/host/probe"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
+	"flotilla/server/backup/internal/contents"
 	"flotilla/server/backup/internal/records"
+	"flotilla/server/backup/internal/ship"
 )
 
 // readers are the ways to read the latest state of the backup. Each fails if it finds a loss.
-var readers = map[string]func(ctx context.Context, r *Reader, g wire.GroupID) error{
-	"verify": func(ctx context.Context, r *Reader, _ wire.GroupID) (faults error) {
-		err := r.Verify(ctx, "", nil, func(v Verdict) { faults = errors.Join(faults, v.Err) })
+var readers = map[string]func(ctx context.Context, r *contents.Reader, g wire.GroupID) error{
+	"verify": func(ctx context.Context, r *contents.Reader, _ wire.GroupID) (faults error) {
+		err := r.Verify(ctx, "", nil, func(v contents.Verdict) { faults = errors.Join(faults, v.Err) })
 		return errors.Join(err, faults)
 	},
-	"restore": func(ctx context.Context, r *Reader, _ wire.GroupID) error {
-		s, err := r.Restore(ctx, "a", Moment{})
+	"restore": func(ctx context.Context, r *contents.Reader, _ wire.GroupID) error {
+		s, err := r.Restore(ctx, "a", contents.Moment{})
 		if err != nil {
 			return err
 		}
 		return s.Close()
 	},
-	"recovery": func(ctx context.Context, r *Reader, g wire.GroupID) error {
+	"recovery": func(ctx context.Context, r *contents.Reader, g wire.GroupID) error {
 		copies := []ops.BackupCopy{{Name: "a", Group: g}}
-		return r.RestoreCopies(ctx, copies, func(int, *State, int64) error { return nil })[0]
+		return r.RestoreCopies(ctx, copies, func(int, *contents.State, int64) error { return nil })[0]
 	},
-	"cluster restore": func(ctx context.Context, r *Reader, _ wire.GroupID) error {
+	"cluster restore": func(ctx context.Context, r *contents.Reader, _ wire.GroupID) error {
 		got, err := readCluster(ctx, r, time.Time{})
 		if errors.Is(err, errPartialRestore) {
-			return fmt.Errorf("%w: %q", ErrNoMoment, got.faults)
+			return fmt.Errorf("%w: %q", contents.ErrNoMoment, got.faults)
 		}
 		return err
 	},
-	"dry run": func(ctx context.Context, r *Reader, _ wire.GroupID) error {
+	"dry run": func(ctx context.Context, r *contents.Reader, _ wire.GroupID) error {
 		all, err := thorough(r).Saved(ctx, time.Time{})
 		if err != nil {
 			return err
@@ -57,7 +59,7 @@ var readers = map[string]func(ctx context.Context, r *Reader, g wire.GroupID) er
 			}
 		}
 		if len(faults) > 0 {
-			return fmt.Errorf("%w: %q", ErrNoMoment, faults)
+			return fmt.Errorf("%w: %q", contents.ErrNoMoment, faults)
 		}
 		return nil
 	},
@@ -68,7 +70,7 @@ func (c *cluster) expectLoss(g wire.GroupID, lost bool, by ...string) {
 	c.t.Helper()
 	for name, read := range readers {
 		want := lost && (len(by) == 0 || slices.Contains(by, name))
-		if err := read(c.t.Context(), c.reader(), g); (err != nil) != want || IsUnsound(err) != want {
+		if err := read(c.t.Context(), c.reader(), g); (err != nil) != want || contents.IsUnsound(err) != want {
 			c.t.Errorf("%s gives %v; a loss is expected: %t", name, err, want)
 		}
 	}
@@ -99,8 +101,8 @@ func TestEveryInventoryProvesALostEnd(t *testing.T) {
 		c.expectLoss(g, true)
 
 		// One damaged part takes nothing from the others.
-		key := records.NewPartKey(to.timelineID)
-		check(t, putPart(t.Context(), to.bucket, to.timelineID, key, records.InventoryPart{}))
+		key := records.NewPartKey(to.TimelineID)
+		check(t, contents.PutPart(t.Context(), to.Bucket, to.TimelineID, key, records.InventoryPart{}))
 		check(t, os.Truncate(filepath.Join(c.source.URL, key), 50))
 		c.expectLoss(g, true)
 	})
@@ -111,7 +113,7 @@ func TestAuditForgetsNoLoss(t *testing.T) {
 		c.putAndShip(c.createBackedUp("a"), "of an earlier keyspace")
 		c.delete("a")
 		g := c.create("a")
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		c.sort()
 		newest := c.added("keyspaces/a/*/*", func() {
 			c.putAndShip(g, "v")
@@ -143,7 +145,7 @@ func TestVerifyFindsLostSnapshots(t *testing.T) {
 		g := c.createBackedUp("a")
 		newest := c.added("groups/0/*", func() {
 			c.create("b")
-			c.wait(2 * shipInterval)
+			c.wait(2 * contents.ShipInterval)
 			c.sort()
 		})
 		s, to := c.nodes[1], c.openTarget()
@@ -158,17 +160,17 @@ func TestVerifyFindsLostSnapshots(t *testing.T) {
 		// An audit that comes before the catalog is saved again must keep the proof.
 		c.remove(newest...)
 		var faults error
-		check(t, c.reader().Verify(t.Context(), "a", nil, func(v Verdict) { faults = errors.Join(faults, v.Err) }))
-		if !errors.Is(faults, errSnapshotLost) {
+		check(t, c.reader().Verify(t.Context(), "a", nil, func(v contents.Verdict) { faults = errors.Join(faults, v.Err) }))
+		if !errors.Is(faults, contents.ErrSnapshotLost) {
 			t.Errorf("the verification of one keyspace finds %v", faults)
 		}
-		a, err := c.reader().readAccount(t.Context(), aboutGroups)
+		a, err := c.reader().ReadAccount(t.Context(), contents.AboutGroups)
 		check(t, err)
-		run := &auditRun{view: s.host.View(), stored: map[wire.GroupID]bool{}, ends: map[records.HistoryID]listedEnd{}}
-		run.ends[records.HistoryID{}] = a.groups[wire.MetadataGroup].end()
-		next := newInventory()
-		check(t, run.rememberLost(t.Context(), to.reader(), next, a.recorded))
-		if got, want := next.end(records.HistoryID{}), a.recorded.end(records.HistoryID{}); got != want {
+		run := &ship.AuditRun{View: s.Host.View(), Stored: map[wire.GroupID]bool{}, Ends: map[records.HistoryID]contents.ListedEnd{}}
+		run.Ends[records.HistoryID{}] = a.Groups[wire.MetadataGroup].End()
+		next := contents.NewInventory()
+		check(t, run.RememberLost(t.Context(), to.Reader(), next, a.Recorded))
+		if got, want := next.End(records.HistoryID{}), a.Recorded.End(records.HistoryID{}); got != want {
 			t.Errorf("the next inventory has the catalog up to %d, want %d", got, want)
 		}
 	})
@@ -178,19 +180,19 @@ func TestLatestStateNeedsNoSnapshotOfADeletedGroup(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")
 		ctx, s := t.Context(), c.nodes[1]
-		kv, _ := s.host.View().FindGroup(1)
-		id, err := s.host.Admin().CreateGroup(ctx, kv.Kind, nil)
+		kv, _ := s.Host.View().FindGroup(1)
+		id, err := s.Host.Admin().CreateGroup(ctx, kv.Kind, nil)
 		check(t, err)
-		c.wait(2 * shipInterval)
-		newest, err := s.saver.saveGroup(ctx, c.openTarget(), id)
+		c.wait(2 * contents.ShipInterval)
+		newest, err := s.Saver.SaveGroup(ctx, c.openTarget(), id)
 		check(t, err)
-		check(t, s.host.Admin().DeleteGroup(ctx, id))
-		c.wait(2 * shipInterval)
+		check(t, s.Host.Admin().DeleteGroup(ctx, id))
+		c.wait(2 * contents.ShipInterval)
 		c.killAll()
 
 		check(t, os.Truncate(filepath.Join(c.source.URL, newest), 10))
 		c.expectLoss(g, true, "verify")
-		check(t, c.reader().VerifyLatest(ctx, "", nil, func(v Verdict) { check(t, v.Err) }))
+		check(t, c.reader().VerifyLatest(ctx, "", nil, func(v contents.Verdict) { check(t, v.Err) }))
 	})
 }
 
@@ -198,9 +200,9 @@ func TestLatestStateNeedsNoSnapshotOfADeletedGroup(t *testing.T) {
 func (c *cluster) sortAndLoseThePart() {
 	c.remove(c.added("inventory/*", func() {
 		to := c.openTarget()
-		packs, err := listPacks(c.t.Context(), to.bucket, to.timelineID)
+		packs, err := contents.ListPacks(c.t.Context(), to.Bucket, to.TimelineID)
 		check(c.t, err)
-		_, err = (&batch{limit: maxSpoolBytes}).sort(c.t.Context(), to, c.dir, packs)
+		_, err = (&ship.Batch{Limit: ship.MaxSpoolBytes}).Sort(c.t.Context(), to, c.dir, packs)
 		check(c.t, err)
 	})...)
 }
@@ -213,7 +215,7 @@ func TestNextSortingDoesNotHideALostPart(t *testing.T) {
 		c.sortAndLoseThePart()
 		c.putAndShip(busy, "v")
 		c.sort()
-		c.expect("a", Moment{}, want)
+		c.expect("a", contents.Moment{}, want)
 	})
 }
 
@@ -226,13 +228,13 @@ func TestDeletedKeyspaceIsLostUntilItWouldHaveExpired(t *testing.T) {
 		c.killAll()
 
 		// The marker of the deletion is known only from its intent.
-		_, err := c.retainAt(s, to, retentionTime{time.Now(), time.Now()})
+		_, err := c.retainAt(s, to, ship.RetentionTime{Wall: time.Now(), Slowest: time.Now()})
 		check(t, err)
 		c.remove(c.files("keyspaces/a")...)
-		if err := readers["verify"](t.Context(), c.reader(), g); !errors.Is(err, ErrNoMoment) {
+		if err := readers["verify"](t.Context(), c.reader(), g); !errors.Is(err, contents.ErrNoMoment) {
 			t.Errorf("within the retention period, verify finds %v", err)
 		}
-		c.wait(to.keep())
+		c.wait(to.Keep())
 		check(t, readers["verify"](t.Context(), c.reader(), g))
 	})
 }
@@ -244,14 +246,14 @@ func TestRolledBackInventoryHidesNothing(t *testing.T) {
 		want := c.putAndShip(g, "v")
 		c.sortAndLoseThePart()
 		c.killAll()
-		c.expect("a", Moment{}, want)
+		c.expect("a", contents.Moment{}, want)
 		c.expectLoss(g, false)
 
 		// Version 0.6 does not note the last part, so only a listing shows what a restore misses.
 		c.remove(c.files("digests/inventory")...)
 		c.expectLoss(g, true, "verify")
 		c.restampInventory()
-		c.expect("a", Moment{}, want)
+		c.expect("a", contents.Moment{}, want)
 		c.expectLoss(g, false)
 	})
 }
@@ -259,11 +261,11 @@ func TestRolledBackInventoryHidesNothing(t *testing.T) {
 func TestRestoreOutlastsTheSnapshotOfItsPlan(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		c.createBackedUp("a")
-		p, err := c.reader().planCluster(t.Context(), time.Time{}, nil)
+		p, err := c.reader().PlanCluster(t.Context(), time.Time{}, nil)
 		check(t, err)
 		restore := func() {
 			t.Helper()
-			state, err := p.openSnapshot(t.Context(), p.snapshots[1])
+			state, err := p.OpenSnapshot(t.Context(), p.Snapshots[1])
 			check(t, err)
 			check(t, state.Write(io.Discard))
 		}
@@ -271,7 +273,7 @@ func TestRestoreOutlastsTheSnapshotOfItsPlan(t *testing.T) {
 		restore()
 
 		// A snapshot that is too large to hold is replaced by the next.
-		clear(p.held)
+		clear(p.Held)
 		c.saveAgain()
 		restore()
 	})
@@ -292,7 +294,7 @@ func TestReaderFindsThePackThatAPurgeHasRewritten(t *testing.T) {
 				check(t, err)
 			}
 		})
-		histories, err := r.historiesFor(ctx, "a", wholeHistory)
+		histories, err := r.HistoriesFor(ctx, "a", contents.WholeHistory)
 		if err != nil || len(histories) != 1 {
 			t.Errorf("keyspace a has %d histories: %v", len(histories), err)
 		}
@@ -305,14 +307,14 @@ func TestVerifyFindsNoGapBesideADeletion(t *testing.T) {
 		r, done := c.reader(), false
 		// After the packs are listed, a new one arrives, and then the keyspace is deleted.
 		ctx := testprobe.WithBucketHook(t.Context(), func(key string) {
-			if key == records.KeyspacesFolder(r.timelineID, "") && !done {
+			if key == records.KeyspacesFolder(r.TimelineID, "") && !done {
 				done = true
 				c.putAndShip(g, "in a new pack")
 				c.setBucketUp(false)
 				c.apply(g, put("k", "before the deletion", 0))
 				c.delete("a")
 				c.setBucketUp(true)
-				c.wait(4 * shipInterval)
+				c.wait(4 * contents.ShipInterval)
 			}
 		})
 		if err := readers["verify"](ctx, r, g); err != nil || !done {
@@ -326,18 +328,18 @@ func TestMomentOfALostKeyspaceIsNotThatOfTheOneBefore(t *testing.T) {
 		c.createBackedUp("a")
 		c.delete("a")
 		g, s := c.create("a"), c.nodes[1]
-		c.wait(shipInterval)
+		c.wait(contents.ShipInterval)
 		early := c.putAndShip(g, "before the last base")
 		c.sort()
 		c.putAndShip(g, "v")
-		at, _, _ := s.positions.position(g)
-		s.packer.beginBase(c.openTarget(), s.keyspaces.Store().Lookup(g), at, keepPosition)
-		c.wait(shipInterval)
+		at, _, _ := s.Positions.Position(g)
+		s.Packer.BeginBase(c.openTarget(), s.Keyspaces.Store().Lookup(g), at, ship.KeepPosition)
+		c.wait(contents.ShipInterval)
 		c.sort()
 		c.killAll()
 
 		c.remove(c.files(fmt.Sprint("keyspaces/a/", g))...)
-		if _, err := c.restored("a", Moment{Time: early.time}); !errors.Is(err, ErrNoMoment) {
+		if _, err := c.restored("a", contents.Moment{Time: early.time}); !errors.Is(err, contents.ErrNoMoment) {
 			t.Errorf("the restore gives %v", err)
 		}
 	})
@@ -353,7 +355,7 @@ func TestLostRevisionIsNotThatOfTheKeyspaceBefore(t *testing.T) {
 		}
 		c.delete("a")
 		g := c.create("a")
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		c.putAndShip(g, "v")
 		c.sort()
 		folder := fmt.Sprint("keyspaces/a/", g)
@@ -363,7 +365,7 @@ func TestLostRevisionIsNotThatOfTheKeyspaceBefore(t *testing.T) {
 			c.sort()
 		})
 		c.killAll()
-		c.expect("a", Moment{Revision: beyond.revision}, beyond)
+		c.expect("a", contents.Moment{Revision: beyond.revision}, beyond)
 
 		for _, loss := range []struct {
 			files    []string
@@ -374,21 +376,21 @@ func TestLostRevisionIsNotThatOfTheKeyspaceBefore(t *testing.T) {
 		} {
 			away := loss.files[0] + ".away"
 			check(t, os.Rename(loss.files[0], away))
-			if _, err := c.restored("a", Moment{Revision: loss.revision}); !errors.Is(err, ErrNoMoment) {
+			if _, err := c.restored("a", contents.Moment{Revision: loss.revision}); !errors.Is(err, contents.ErrNoMoment) {
 				t.Errorf("without %s, the restore of revision %d gives %v", loss.files[0], loss.revision, err)
 			}
-			c.expect("a", Moment{Time: beyond.time}, beyond)
+			c.expect("a", contents.Moment{Time: beyond.time}, beyond)
 			check(t, os.Rename(away, loss.files[0]))
 		}
 
 		// The records of a keyspace that has lost everything go back only to its last base.
 		c.startAll()
 		c.configure(catalog.Backup{Series: 1})
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		c.sort()
 		c.killAll()
 		c.remove(c.files(folder)...)
-		if _, err := c.restored("a", Moment{Revision: 2}); !errors.Is(err, ErrNoMoment) {
+		if _, err := c.restored("a", contents.Moment{Revision: 2}); !errors.Is(err, contents.ErrNoMoment) {
 			t.Errorf("without all objects, the restore gives %v", err)
 		}
 	})
@@ -411,10 +413,10 @@ func TestAuditKeepsAPartThatItCouldNotRead(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		c.createBackedUp("a")
 		to := c.openTarget()
-		parts, err := listInventory(t.Context(), to.bucket, to.timelineID)
+		parts, err := contents.ListInventory(t.Context(), to.Bucket, to.TimelineID)
 		check(t, err)
-		to.bucket = withholdingBucket{to.bucket, parts[0].Key}
-		check(t, c.nodes[1].auditor.audit(t.Context(), to))
+		to.Bucket = withholdingBucket{to.Bucket, parts[0].Key}
+		check(t, c.nodes[1].Auditor.Audit(t.Context(), to))
 		_, err = os.Stat(filepath.Join(c.source.URL, parts[0].Key))
 		check(t, err)
 	})
@@ -434,11 +436,11 @@ func TestAuditRecordsTheLastPackOfADeletedKeyspace(t *testing.T) {
 		c.remove(c.files("whole/*")...)
 		c.audit()
 		c.killAll()
-		_, err := c.restored("a", Moment{})
+		_, err := c.restored("a", contents.Moment{})
 		check(t, err)
 
 		c.remove(last...)
-		if got, err := c.restored("a", Moment{}); !errors.Is(err, ErrNoMoment) {
+		if got, err := c.restored("a", contents.Moment{}); !errors.Is(err, contents.ErrNoMoment) {
 			t.Errorf("without its last pack, the keyspace is restored as %+v: %v", got, err)
 		}
 	})

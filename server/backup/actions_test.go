@@ -8,14 +8,17 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/local"
+	"flotilla/server/backup/internal/ship"
 )
 
-func (c *cluster) audit() { check(c.t, c.nodes[1].auditor.audit(c.t.Context(), c.openTarget())) }
+func (c *cluster) audit() { check(c.t, c.nodes[1].Auditor.Audit(c.t.Context(), c.openTarget())) }
 
-func (c *cluster) openTarget() *target {
-	to, err := c.nodes[1].open(c.nodes[1].host.View().Backup())
+func (c *cluster) openTarget() *local.Target {
+	to, err := c.nodes[1].Open(c.nodes[1].Host.View().Backup())
 	check(c.t, err)
-	c.t.Cleanup(to.close)
+	c.t.Cleanup(to.Close)
 	return to
 }
 
@@ -23,7 +26,7 @@ func (c *cluster) openTarget() *target {
 func (c *cluster) auditNow() []string {
 	c.t.Helper()
 	s := c.nodes[1]
-	check(c.t, s.gate.runWork(workAuditing, s.host.View().Backup(), s.auditor.audit))
+	check(c.t, s.Gate.RunWork(local.WorkAuditing, s.Host.View().Backup(), s.Auditor.Audit))
 	return c.findings()
 }
 
@@ -36,9 +39,9 @@ func (c *cluster) moveBackup() {
 // lead has one node lead a group.
 func (c *cluster) lead(g flotilla.GroupID, node flotilla.NodeID) {
 	c.t.Helper()
-	c.retry(func(ctx context.Context, s *Shipper) error {
-		if r, _ := c.nodes[node].host.Replica(g); r.Leader != node {
-			return errors.Join(s.host.Admin().TransferLeader(ctx, g, node), errors.New("another node leads"))
+	c.retry(func(ctx context.Context, s *ship.Shipper) error {
+		if r, _ := c.nodes[node].Host.Replica(g); r.Leader != node {
+			return errors.Join(s.Host.Admin().TransferLeader(ctx, g, node), errors.New("another node leads"))
 		}
 		return nil
 	})
@@ -49,16 +52,16 @@ func (c *cluster) lead(g flotilla.GroupID, node flotilla.NodeID) {
 func (c *cluster) writeAndExpect(g flotilla.GroupID, value string) recordedState {
 	c.t.Helper()
 	for _, s := range c.nodes {
-		<-s.host.Ready()
+		<-s.Host.Ready()
 	}
 	m := c.apply(g, put("k", value, 0))
-	c.wait(shipInterval)
-	c.expect("a", Moment{}, m)
+	c.wait(contents.ShipInterval)
+	c.expect("a", contents.Moment{}, m)
 	return m
 }
 
 // retainAt has the node s apply the retention to a folder as if the time were now.
-func (c *cluster) retainAt(s *Shipper, to *target, now retentionTime) (next time.Time, _ error) {
-	pass := retentionPass{target: to, view: s.host.View, now: now, reportDamage: s.audits.reportDamage}
-	return applyRetention(c.t.Context(), pass)
+func (c *cluster) retainAt(s *ship.Shipper, to *local.Target, now ship.RetentionTime) (next time.Time, _ error) {
+	pass := ship.RetentionPass{Target: to, View: s.Host.View, Now: now, ReportDamage: s.Audits.ReportDamage}
+	return ship.ApplyRetention(c.t.Context(), pass)
 }

@@ -16,6 +16,9 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/testutil/testenv"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/local"
+	"flotilla/server/backup/internal/progress"
 	"flotilla/server/backup/internal/records"
 )
 
@@ -23,15 +26,15 @@ func TestLostChangesAreShippedAgainFromTheLog(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		past := c.threeRuns(catalog.Backup{})
 		c.startAll()
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		c.configure(catalog.Backup{}) // this asks for an audit
 		changes := c.files("keyspaces/a/*/changes-*")
 		c.remove(append(c.files("packs/*"), changes[2])...)
-		if got, err := c.restored("a", Moment{}); !errors.Is(err, ErrNoMoment) {
+		if got, err := c.restored("a", contents.Moment{}); !errors.Is(err, contents.ErrNoMoment) {
 			t.Errorf("without its end, the backup gives revision %d, %v", got.revision, err)
 		}
 
-		if _, faults := c.verify(); !errors.Is(faults, ErrNoMoment) {
+		if _, faults := c.verify(); !errors.Is(faults, contents.ErrNoMoment) {
 			t.Errorf("without its end, verify finds %v", faults)
 		}
 		spans, err := c.reader().List(t.Context(), "a")
@@ -41,14 +44,14 @@ func TestLostChangesAreShippedAgainFromTheLog(t *testing.T) {
 
 		c.remove(changes[0])
 		c.configure(catalog.Backup{})
-		f := c.nodes[1].reporter.keyspaceStatus(spans[0].Group)
+		f := c.nodes[1].Reporter.KeyspaceStatus(spans[0].Group)
 		if f.Error == "" || !slices.Contains(c.findings(), "backup_incomplete") {
 			t.Errorf("until the next audit, the keyspace has %+v, and the status %v", f, c.findings())
 		}
 
 		for _, m := range past {
-			c.expect("a", Moment{Time: m.time}, m)
-			c.expect("a", Moment{Revision: m.revision}, m)
+			c.expect("a", contents.Moment{Time: m.time}, m)
+			c.expect("a", contents.Moment{Revision: m.revision}, m)
 		}
 	})
 }
@@ -76,10 +79,10 @@ func TestBackupBecomesCompleteAgain(t *testing.T) {
 
 			c.wait(time.Minute)
 			c.timelines(1)
-			c.expect("a", Moment{}, past[len(past)-1])
+			c.expect("a", contents.Moment{}, past[len(past)-1])
 			for _, m := range past {
-				got, err := c.restored("a", Moment{Time: m.time})
-				if got.sum != m.sum && !errors.Is(err, ErrNoMoment) {
+				got, err := c.restored("a", contents.Moment{Time: m.time})
+				if got.sum != m.sum && !errors.Is(err, contents.ErrNoMoment) {
 					t.Errorf("seed %d: revision %d for %d, %v", seed, got.revision, m.revision, err)
 				}
 			}
@@ -91,16 +94,16 @@ func TestStoppedBackupIsCompleteOnlyUntilThen(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")
 		last := c.apply(g, put("k", "1", 0))
-		check(t, c.nodes[1].configurer.Configure(t.Context(), catalog.Backup{}))
+		check(t, c.nodes[1].Configurer.Configure(t.Context(), catalog.Backup{}))
 		stopped, unshipped := time.Now(), c.apply(g, put("k", "2", 0))
-		c.expect("a", Moment{}, last)
+		c.expect("a", contents.Moment{}, last)
 		if c.complete("a").After(stopped) {
 			t.Errorf("complete up to %v, and stopped at %v", c.complete("a"), stopped)
 		}
 		for range 2 {
 			c.configure(catalog.Backup{})
 		}
-		if got, err := c.restored("a", Moment{Time: unshipped.time}); !errors.Is(err, ErrNoMoment) {
+		if got, err := c.restored("a", contents.Moment{Time: unshipped.time}); !errors.Is(err, contents.ErrNoMoment) {
 			t.Errorf("while it was stopped: revision %d, %v", got.revision, err)
 		}
 	})
@@ -111,8 +114,8 @@ func TestMomentJustBeforeARestore(t *testing.T) {
 		g := c.createBackedUp("a")
 		m := c.apply(g, put("k", "1", 0))
 		c.replace(c.nodes[1], "a", g)
-		c.wait(2 * shipInterval)
-		c.expect("a", Moment{Time: m.time}, m)
+		c.wait(2 * contents.ShipInterval)
+		c.expect("a", contents.Moment{Time: m.time}, m)
 	})
 }
 
@@ -121,10 +124,10 @@ func TestLostPositionsLeaveNoGap(t *testing.T) {
 		g := c.createBackedUp("a")
 		m := c.apply(g, put("k", "1", 0))
 		c.killAll()
-		c.remove(filepath.Join(c.dir, "1", positionsFile))
+		c.remove(filepath.Join(c.dir, "1", progress.PositionsFile))
 		c.startAll()
-		c.wait(3 * shipInterval)
-		c.expect("a", Moment{Time: m.time}, m)
+		c.wait(3 * contents.ShipInterval)
+		c.expect("a", contents.Moment{Time: m.time}, m)
 		if spans, err := c.reader().List(t.Context(), ""); err != nil || len(spans) != 1 {
 			t.Errorf("the backup has %+v, want one span: %v", spans, err)
 		}
@@ -141,22 +144,22 @@ func TestFollowerShipsWhatTheLeadersLogLacks(t *testing.T) {
 		c.setBucketUp(false)
 		first := c.apply(g, put("k", "1", 0))
 		// node 1 keeps no log for the backup, like one that is rebuilt from a snapshot
-		s.positions.setPendingBase(g, 1<<30, true)
+		s.Positions.SetPendingBase(g, 1<<30, true)
 		for range 16 {
 			c.apply(g, put("k", strings.Repeat("v", 32<<10), 0))
 		}
 
-		s.positions.setPendingBase(g, 0, false)
-		at, _, _ := s.positions.position(g)
-		_, _, err := s.host.Group(g).Commands(at.Index, at.Index+1, 1)
+		s.Positions.SetPendingBase(g, 0, false)
+		at, _, _ := s.Positions.Position(g)
+		_, _, err := s.Host.Group(g).Commands(at.Index, at.Index+1, 1)
 		if !errors.Is(err, flotilla.ErrCompacted) {
 			t.Fatalf("node 1 still has its log: %v", err)
 		}
 
 		c.lead(g, 1)
 		c.setBucketUp(true)
-		c.wait(3 * shipInterval)
-		c.expect("a", Moment{Revision: first.revision}, first)
+		c.wait(3 * contents.ShipInterval)
+		c.expect("a", contents.Moment{Revision: first.revision}, first)
 	})
 }
 
@@ -166,7 +169,7 @@ func TestRetentionKeepsTheBaseBeforeADamagedOne(t *testing.T) {
 		c.configure(catalog.Backup{KeepSeconds: 60})
 		c.wait(20 * time.Second)
 		m := c.apply(g, put("k", "1", 0))
-		c.wait(shipInterval)
+		c.wait(contents.ShipInterval)
 		c.sort()
 		check(t, os.WriteFile(
 			c.files(fmt.Sprintf("keyspaces/a/*/base-0-*-%d-*", m.revision))[0],
@@ -174,7 +177,7 @@ func TestRetentionKeepsTheBaseBeforeADamagedOne(t *testing.T) {
 			0o600,
 		))
 		c.wait(90 * time.Second)
-		c.expect("a", Moment{}, m)
+		c.expect("a", contents.Moment{}, m)
 	})
 }
 
@@ -188,8 +191,8 @@ func TestDamageFoundBySortingIsShippedAgain(t *testing.T) {
 		content[0] ^= 1
 		check(t, os.WriteFile(pack, content, 0o600))
 		c.sort()
-		c.wait(3 * shipInterval)
-		c.expect("a", Moment{}, m)
+		c.wait(3 * contents.ShipInterval)
+		c.expect("a", contents.Moment{}, m)
 	})
 }
 
@@ -197,10 +200,10 @@ func TestForkMarkerSurvivesARestart(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		c.threeRuns(catalog.Backup{})
 		r := c.reader()
-		check(t, r.bucket.Put(t.Context(), records.ForksFolder(r.timelineID)+"1", strings.NewReader("")))
+		check(t, r.Bucket.Put(t.Context(), records.ForksFolder(r.TimelineID)+"1", strings.NewReader("")))
 		c.startAll()
-		for range 3 * shipInterval / pollInterval {
-			c.wait(pollInterval)
+		for range 3 * contents.ShipInterval / local.PollInterval {
+			c.wait(local.PollInterval)
 			if slices.Contains(c.findings(), "backup_failing") {
 				t.Fatalf("beginning a life is no failure, but status has %v", c.findings())
 			}

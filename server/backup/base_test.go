@@ -10,15 +10,18 @@ import (
 	"flotilla/catalog"
 	"flotilla/kv"
 	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/local"
+	"flotilla/server/backup/internal/ship"
 )
 
 func TestAGroupOfKVIsSavedInProportionToItsSize(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		write := func(key string, size int) wire.Index {
 			command := kv.AppendCommand(nil, &kv.Command{Op: kv.OpPut, Key: []byte(key), Value: make([]byte, size)})
-			_, err := c.nodes[1].host.Group(1).Propose(t.Context(), command)
+			_, err := c.nodes[1].Host.Group(1).Propose(t.Context(), command)
 			check(t, err)
-			r, _ := c.nodes[1].host.Replica(1)
+			r, _ := c.nodes[1].Host.Replica(1)
 			return r.Applied
 		}
 		expectSaved := func(index wire.Index, after time.Duration, want bool) {
@@ -30,19 +33,19 @@ func TestAGroupOfKVIsSavedInProportionToItsSize(t *testing.T) {
 			}
 		}
 		c.configure(catalog.Backup{})
-		expectSaved(write("small", 1), MinEvery+2*shipInterval, true)
+		expectSaved(write("small", 1), local.MinEvery+2*contents.ShipInterval, true)
 
 		// The group grows to a size that allows a snapshot every 100 seconds.
 		var last wire.Index
 		for i := range 100 {
-			last = write(fmt.Sprint(i), snapshotRate)
+			last = write(fmt.Sprint(i), ship.SnapshotRate)
 		}
-		expectSaved(last, MinEvery+2*shipInterval, true)
+		expectSaved(last, local.MinEvery+2*contents.ShipInterval, true)
 		last = write("small", 2)
 		expectSaved(last, time.Minute, false)
 		expectSaved(last, time.Minute, true)
 
 		c.configure(catalog.Backup{EverySeconds: 20})
-		expectSaved(write("small", 3), 20*time.Second+2*shipInterval, true)
+		expectSaved(write("small", 3), 20*time.Second+2*contents.ShipInterval, true)
 	})
 }

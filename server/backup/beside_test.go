@@ -14,6 +14,8 @@ import (
 	"flotilla/internal/testutil/admintest"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/local"
 )
 
 // interruptedBucket calls interrupt before one of its requests.
@@ -40,16 +42,16 @@ func (b interruptedBucket) List(ctx context.Context, folder string) iter.Seq2[bu
 }
 
 // copyBucket returns a reader of a copy of the backup, whose inventory is sealed.
-func (c *cluster) copyBucket() *Reader {
+func (c *cluster) copyBucket() *contents.Reader {
 	copied := *c
 	copied.source.URL = filepath.Join(c.t.TempDir(), "bucket")
 	check(c.t, os.CopyFS(copied.source.URL, os.DirFS(c.source.URL)))
 	r := copied.reader()
-	v, err := r.readInventory(c.t.Context())
+	v, err := r.ReadInventory(c.t.Context())
 	check(c.t, err)
-	v = v.with(nil)
-	v.complete = true
-	check(c.t, v.store(c.t.Context(), r.bucket, r.timelineID))
+	v = v.With(nil)
+	v.Complete = true
+	check(c.t, v.Store(c.t.Context(), r.Bucket, r.TimelineID))
 	return copied.reader()
 }
 
@@ -65,13 +67,13 @@ func TestReadersReportNoLossBesideAChange(t *testing.T) {
 		s := c.nodes[1]
 		c.killAll()
 
-		changes := map[string]func(*Reader) error{
-			"a purge": func(r *Reader) error {
+		changes := map[string]func(*contents.Reader) error{
+			"a purge": func(r *contents.Reader) error {
 				_, err := r.Purge(t.Context(), []wire.GroupID{gone})
 				return err
 			},
-			"a sorting": func(r *Reader) error {
-				return s.sorter.sortPacks(t.Context(), &target{timelineID: r.timelineID, bucket: r.bucket})
+			"a sorting": func(r *contents.Reader) error {
+				return s.Sorter.SortPacks(t.Context(), &local.Target{TimelineID: r.TimelineID, Bucket: r.Bucket})
 			},
 		}
 		for what, change := range changes {
@@ -81,7 +83,7 @@ func TestReadersReportNoLossBesideAChange(t *testing.T) {
 					left.Store(n)
 					r := c.copyBucket()
 					writer := *r
-					r.bucket = interruptedBucket{r.bucket, left, func() { check(t, change(&writer)) }}
+					r.Bucket = interruptedBucket{r.Bucket, left, func() { check(t, change(&writer)) }}
 					if err := read(t.Context(), r, g); err != nil {
 						t.Errorf("%s with %s before request %d: %v", name, what, n, err)
 					}
@@ -99,17 +101,17 @@ func TestReadersReportNoLossBesideARestoreInPlace(t *testing.T) {
 			left := new(atomic.Int64)
 			for n := int64(0); n == 0 || left.Load() < 0; n += 3 {
 				left.Store(n)
-				old, _ := c.nodes[1].host.View().Keyspace("a")
+				old, _ := c.nodes[1].Host.View().Keyspace("a")
 				r := c.reader()
-				r.bucket = interruptedBucket{r.bucket, left, func() {
+				r.Bucket = interruptedBucket{r.Bucket, left, func() {
 					c.beginRestore(func() {})
-					c.wait(shipInterval)
+					c.wait(contents.ShipInterval)
 				}}
 				if err := readers[name](t.Context(), r, old); err != nil {
 					t.Errorf("%s with a restore before request %d: %v", name, n, err)
 				}
 				if left.Load() < 0 {
-					check(t, admintest.Of(c.nodes[1].host).Lifecycle.Discard(t.Context(), old))
+					check(t, admintest.Of(c.nodes[1].Host).Lifecycle.Discard(t.Context(), old))
 					c.sort()
 				}
 			}

@@ -9,6 +9,9 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/local"
+	"flotilla/server/backup/internal/ship"
 )
 
 // A run lasts one day of these tests, and their retention four.
@@ -61,23 +64,23 @@ func TestCatalogsOfOrdinaryDays(t *testing.T) {
 }
 
 // catalogLeader returns the node that leads group 0.
-func (c *cluster) catalogLeader() *Shipper {
-	meta, _ := c.nodes[1].host.Replica(wire.MetadataGroup)
+func (c *cluster) catalogLeader() *ship.Shipper {
+	meta, _ := c.nodes[1].Host.Replica(wire.MetadataGroup)
 	return c.nodes[meta.Leader]
 }
 
 // elect has the next node lead group 0.
 func (c *cluster) elect() {
-	c.lead(wire.MetadataGroup, c.catalogLeader().host.NodeID()%flotilla.NodeID(len(c.addrs))+1)
+	c.lead(wire.MetadataGroup, c.catalogLeader().Host.NodeID()%flotilla.NodeID(len(c.addrs))+1)
 }
 
 // expectNoLoss audits, and checks that no audit so far has found a loss.
 func (c *cluster) expectNoLoss() {
 	c.t.Helper()
 	leader := c.catalogLeader()
-	check(c.t, leader.gate.runWork(workAuditing, leader.host.View().Backup(), leader.auditor.audit))
+	check(c.t, leader.Gate.RunWork(local.WorkAuditing, leader.Host.View().Backup(), leader.Auditor.Audit))
 	for id, s := range c.nodes {
-		if losses := s.audits.losses.Load(); losses > 0 {
+		if losses := s.Audits.Losses.Load(); losses > 0 {
 			c.t.Errorf("node %d has reported %d losses", id, losses)
 		}
 	}
@@ -92,11 +95,11 @@ func (c *cluster) expectCatalogsOf(jobs map[string]time.Time) {
 	const lifetime = 2*shortKeep + shortDay
 	r := c.reader()
 	for _, p := range c.savedCatalogs() {
-		saved, err := r.readCatalog(c.t.Context(), p)
+		saved, err := r.ReadCatalog(c.t.Context(), p)
 		check(c.t, err)
 		for name, at := range jobs {
 			if _, found := saved.Keyspace(name); found && time.Since(at) > lifetime {
-				c.t.Errorf("%s still has a job from %v ago", p.object.Key, time.Since(at))
+				c.t.Errorf("%s still has a job from %v ago", p.Object.Key, time.Since(at))
 			}
 		}
 	}
@@ -130,7 +133,7 @@ func TestRecoveryAfterTheEndOfARunKeepsTheTimeline(t *testing.T) {
 				c.configure(shortRetention)
 				c.lead(wire.MetadataGroup, 1)
 				c.job()
-				if newest := lastPiece(c.savedCatalogs()); !newest.isDiff() {
+				if newest := contents.LastPiece(c.savedCatalogs()); !newest.IsDiff() {
 					t.Fatal("the job has saved no diff")
 				}
 				meanwhile(c)
@@ -141,7 +144,7 @@ func TestRecoveryAfterTheEndOfARunKeepsTheTimeline(t *testing.T) {
 				c.start(3)
 				c.recoverWithout([]flotilla.NodeID{1, 2})
 				s := c.nodes[3]
-				if view := s.host.View(); view.Backup().Timeline != "" || !s.reconciler.isReconciled(view) {
+				if view := s.Host.View(); view.Backup().Timeline != "" || !s.Reconciler.IsReconciled(view) {
 					t.Errorf("the backup is in life %q, with the findings %v", view.Backup().Timeline, c.findings())
 				}
 			})
@@ -157,17 +160,17 @@ func TestChangedCatalogThatEndsARunHasALaterIndex(t *testing.T) {
 		c.job()
 		c.setBucketUp(false)
 		c.wait(shortDay)
-		before := c.nodes[1].host.View().Applied
+		before := c.nodes[1].Host.View().Applied
 		c.create("late")
 		c.setBucketUp(true)
 		c.wait(shortDay / 2)
 
 		r := c.reader()
 		for _, p := range c.savedCatalogs() {
-			saved, err := r.readCatalog(t.Context(), p)
+			saved, err := r.ReadCatalog(t.Context(), p)
 			check(t, err)
 			if _, found := saved.Keyspace("late"); found && p.To <= before {
-				t.Errorf("%s has a change from after the index %d", p.object.Key, before)
+				t.Errorf("%s has a change from after the index %d", p.Object.Key, before)
 			}
 		}
 		c.expectKeyspaceAt("late", time.Now())

@@ -13,6 +13,8 @@ import (
 	"flotilla"
 	"flotilla/internal/inside"
 	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/ship"
 )
 
 // The coordinator stops first, so its successor has later log indexes of group 0.
@@ -21,29 +23,29 @@ func TestRecoveryThatLosesNothingKeepsTheTimeline(t *testing.T) {
 		g := c.createBackedUp("a")
 		early := c.writeAndExpect(g, "early")
 		// The last change of the catalog is followed by an empty entry.
-		meta, _ := c.nodes[1].host.Replica(wire.MetadataGroup)
+		meta, _ := c.nodes[1].Host.Replica(wire.MetadataGroup)
 		leader := c.nodes[meta.Leader]
-		check(t, inside.Admin(leader.host).SetKeyspaceOpen(t.Context(), "a", true))
-		_, err := leader.host.Group(wire.MetadataGroup).Export(t.Context(), io.Discard)
+		check(t, inside.Admin(leader.Host).SetKeyspaceOpen(t.Context(), "a", true))
+		_, err := leader.Host.Group(wire.MetadataGroup).Export(t.Context(), io.Discard)
 		check(t, err)
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 
-		survivor := leader.host.NodeID()
+		survivor := leader.Host.NodeID()
 		gone := []flotilla.NodeID{survivor%3 + 1, (survivor+1)%3 + 1}
 		c.kill(survivor)
 		each(gone, c.kill)
 		each(gone, c.start) // They remember nothing that is only in memory.
 		c.writeAndExpect(g, "late")
-		c.wait(3 * shipInterval)
+		c.wait(3 * contents.ShipInterval)
 		c.killAll()
 		c.start(survivor)
 		c.recoverWithout(gone)
 
 		s := c.nodes[survivor]
-		if view := s.host.View(); view.Backup().Timeline != "" || !s.reconciler.isReconciled(view) || c.findings() != nil {
+		if view := s.Host.View(); view.Backup().Timeline != "" || !s.Reconciler.IsReconciled(view) || c.findings() != nil {
 			t.Errorf("the backup is in life %q, with the findings %v", view.Backup().Timeline, c.findings())
 		}
-		c.expect("a", Moment{Time: early.time}, early)
+		c.expect("a", contents.Moment{Time: early.time}, early)
 	})
 }
 
@@ -52,28 +54,28 @@ func TestCatalogIsSavedAgainUnlessTheNewestIsTheSame(t *testing.T) {
 		c.createBackedUp("a")
 		s, to, ctx := c.nodes[1], c.openTarget(), t.Context()
 		for name, outdate := range map[string]func(context.Context) error{
-			"a change": func(ctx context.Context) error { return inside.Admin(s.host).SetKeyspaceOpen(ctx, "a", true) },
+			"a change": func(ctx context.Context) error { return inside.Admin(s.Host).SetKeyspaceOpen(ctx, "a", true) },
 			"a snapshot without a digest": func(ctx context.Context) error {
-				_, err := s.saver.saveGroup(ctx, to, wire.MetadataGroup)
+				_, err := s.Saver.SaveGroup(ctx, to, wire.MetadataGroup)
 				return err
 			},
 			"damage": func(ctx context.Context) error {
-				newest, _, err := c.reader().newestSnapshot(ctx, wire.MetadataGroup)
+				newest, _, err := c.reader().NewestSnapshot(ctx, wire.MetadataGroup)
 				check(t, err)
-				file := c.source.URL + "/" + newest.object.Key
+				file := c.source.URL + "/" + newest.Object.Key
 				stored, err := os.ReadFile(file)
 				check(t, err)
 				return os.WriteFile(file, slices.Concat([]byte{^stored[0]}, stored[1:]), 0o600)
 			},
 		} {
 			c.wait(time.Second)
-			check(t, s.saver.uploadCatalog(ctx, to, s.host.View()))
-			if _, found := findCatalog(ctx, to, s.host.View()); !found {
+			check(t, s.Saver.UploadCatalog(ctx, to, s.Host.View()))
+			if _, found := ship.FindCatalog(ctx, to, s.Host.View()); !found {
 				t.Fatal("the catalog is not recognized")
 			}
 			c.wait(time.Millisecond)
 			check(t, outdate(ctx))
-			if _, found := findCatalog(ctx, to, s.host.View()); found {
+			if _, found := ship.FindCatalog(ctx, to, s.Host.View()); found {
 				t.Errorf("the catalog counts as saved after %s", name)
 			}
 		}

@@ -6,27 +6,18 @@ import (
 	"testing"
 	"time"
 
-	"flotilla/catalog"
-	"flotilla/internal/format/level"
 	"flotilla/internal/inside"
+	"flotilla/server/backup/internal/contents"
 )
-
-func TestAFinalizationAloneIsAChangeToSave(t *testing.T) {
-	was := catalog.View{Upgraded: true, Finalized: level.Version09}
-	now := catalog.View{Upgraded: true, Finalized: level.Version10}
-	if catalogsDiffer(&was, &was) || !catalogsDiffer(&was, &now) {
-		t.Error("the level does not decide whether the catalog is saved")
-	}
-}
 
 func TestARestoreToATimeHasTheSettingsOfThatTime(t *testing.T) {
 	for name, createsAnother := range map[string]bool{"alone": false, "saved with a new keyspace": true} {
 		t.Run(name, func(t *testing.T) {
 			simulateRunning(t, 1, func(t *testing.T, c *cluster) {
-				g, admin := c.createBackedUp("a"), inside.Admin(c.nodes[1].host)
+				g, admin := c.createBackedUp("a"), inside.Admin(c.nodes[1].Host)
 				set := func(compaction string) {
 					check(t, admin.SetKeyspace(t.Context(), "a", "compaction", compaction))
-					c.wait(3 * shipInterval)
+					c.wait(3 * contents.ShipInterval)
 				}
 				set("24h")
 				at := time.Now()
@@ -38,7 +29,7 @@ func TestARestoreToATimeHasTheSettingsOfThatTime(t *testing.T) {
 				c.setBucketUp(true)
 				set("2h")
 
-				if row, _ := c.plannedAt(at).catalog.FindGroup(g); row.Settings.HistorySeconds != 24*60*60 {
+				if row, _ := c.plannedAt(at).Catalog.FindGroup(g); row.Settings.HistorySeconds != 24*60*60 {
 					t.Errorf("the restored keyspace has the settings %+v", row.Settings)
 				}
 			})

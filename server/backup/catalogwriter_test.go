@@ -14,7 +14,10 @@ import (
 	"flotilla/internal/inside"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/local"
 	"flotilla/server/backup/internal/records"
+	"flotilla/server/backup/internal/ship"
 )
 
 // growCatalog makes the catalog large enough for diffs.
@@ -24,7 +27,7 @@ func (c *cluster) growCatalog() {
 	for range 16 {
 		ca, err := pki.CreateCA("tenant")
 		check(c.t, err)
-		check(c.t, inside.Admin(c.nodes[1].host).TrustAuthorities(c.t.Context(), "large", ca.Certificate))
+		check(c.t, inside.Admin(c.nodes[1].Host).TrustAuthorities(c.t.Context(), "large", ca.Certificate))
 	}
 }
 
@@ -34,29 +37,29 @@ func (c *cluster) job() (name string, at time.Time) {
 	c.t.Helper()
 	name = "ci-" + strings.ToLower(rand.Text())
 	g := c.create(name)
-	c.wait(2 * shipInterval)
+	c.wait(2 * contents.ShipInterval)
 	at = time.Now()
 	c.wait(time.Second)
-	check(c.t, c.leader(g).host.Admin().DeleteKeyspace(c.t.Context(), name))
-	c.wait(2 * shipInterval)
+	check(c.t, c.leader(g).Host.Admin().DeleteKeyspace(c.t.Context(), name))
+	c.wait(2 * contents.ShipInterval)
 	return name, at
 }
 
 // savedCatalogs returns the catalogs in the bucket, oldest first.
-func (c *cluster) savedCatalogs() []piece {
+func (c *cluster) savedCatalogs() []contents.Piece {
 	c.t.Helper()
-	snapshots, err := c.reader().findSnapshots(c.t.Context(), wire.MetadataGroup, wholeHistory)
+	snapshots, err := c.reader().FindSnapshots(c.t.Context(), wire.MetadataGroup, contents.WholeHistory)
 	check(c.t, err)
-	return withSparesFolded(snapshots)
+	return contents.WithSparesFolded(snapshots)
 }
 
 // newestParts returns the objects that the newest catalog can use: its own, and then a pair for
 // each anchor, ending with the whole catalog.
-func (c *cluster) newestParts() []piece {
+func (c *cluster) newestParts() []contents.Piece {
 	c.t.Helper()
-	newest, err := c.reader().readCatalog(c.t.Context(), lastPiece(c.savedCatalogs()))
+	newest, err := c.reader().ReadCatalog(c.t.Context(), contents.LastPiece(c.savedCatalogs()))
 	check(c.t, err)
-	return newest.parts
+	return newest.Parts
 }
 
 // startRun leaves a backup whose newest catalog builds on maxAnchors others.
@@ -66,7 +69,7 @@ func (c *cluster) startRun(b catalog.Backup) (name string, at time.Time) {
 	c.configure(b)
 	name, at = c.job()
 	for range 10 {
-		if len(c.newestParts()) == 1+2*maxAnchors {
+		if len(c.newestParts()) == 1+2*contents.MaxAnchors {
 			return name, at
 		}
 		c.job()
@@ -75,14 +78,14 @@ func (c *cluster) startRun(b catalog.Backup) (name string, at time.Time) {
 	return name, at
 }
 
-func (c *cluster) fileOf(p piece) string { return filepath.Join(c.source.URL, p.object.Key) }
+func (c *cluster) fileOf(p contents.Piece) string { return filepath.Join(c.source.URL, p.Object.Key) }
 
 // expectCatalog checks that a restore of the cluster has no fault, and has the present catalog.
 func (c *cluster) expectCatalog() {
 	c.t.Helper()
 	got, err := readCluster(c.t.Context(), c.reader(), time.Time{})
 	check(c.t, err)
-	want := c.nodes[1].host.View()
+	want := c.nodes[1].Host.View()
 	if len(got.faults) > 0 || !slices.Equal(got.catalog.ClusterAccess().Reservations, want.ClusterAccess().Reservations) {
 		c.t.Errorf("the restored catalog is not the present one, and has the faults %q", got.faults)
 	}
@@ -119,13 +122,13 @@ func TestLargeCatalogIsSavedAsWhatHasChanged(t *testing.T) {
 		name, at := c.startRun(catalog.Backup{})
 		catalogs := c.savedCatalogs()
 		for _, p := range catalogs[1:] {
-			if !p.isDiff() || p.size() > catalogs[0].size()/3 {
-				t.Errorf("%s has %d bytes, and the whole catalog %d", p.object.Key, p.size(), catalogs[0].size())
+			if !p.IsDiff() || p.Size() > catalogs[0].Size()/3 {
+				t.Errorf("%s has %d bytes, and the whole catalog %d", p.Object.Key, p.Size(), catalogs[0].Size())
 			}
 		}
 		// A listing takes many requests. Unless it has the order of the uploads, it could miss a
 		// catalog that is saved meanwhile, and yet have a later one.
-		if slices.ContainsFunc(catalogs, func(p piece) bool { return p.From != catalogs[0].To }) {
+		if slices.ContainsFunc(catalogs, func(p contents.Piece) bool { return p.From != catalogs[0].To }) {
 			t.Errorf("the keys of a run begin differently: %v", c.files("groups/0/*"))
 		}
 		c.sort()
@@ -147,8 +150,8 @@ func TestLossOfOneObjectOfAnAnchorCostsNoCatalog(t *testing.T) {
 			for _, harm := range []func(string) error{flipByte, os.Remove} {
 				check(t, harm(c.fileOf(p)))
 				c.expectKeyspaceAt(name, at)
-				if _, faults := c.verify(); !IsUnsound(faults) || !strings.Contains(faults.Error(), p.object.Key) {
-					t.Errorf("verify without %s: %v", p.object.Key, faults)
+				if _, faults := c.verify(); !contents.IsUnsound(faults) || !strings.Contains(faults.Error(), p.Object.Key) {
+					t.Errorf("verify without %s: %v", p.Object.Key, faults)
 				}
 			}
 			check(t, os.WriteFile(c.fileOf(p), intact, 0o600))
@@ -161,24 +164,24 @@ func TestCatalogWithoutItsAnchorIsRefusedByName(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 				c.startRun(catalog.Backup{})
-				c.putAndShip(c.nodes[1].host.View().Groups[2].ID, "v")
+				c.putAndShip(c.nodes[1].Host.View().Groups[2].ID, "v")
 				parts := c.newestParts()
 				whole := parts[len(parts)-2]
-				check(t, errors.Join(harm(c.fileOf(whole)), harm(c.fileOf(lastPiece(parts)))))
+				check(t, errors.Join(harm(c.fileOf(whole)), harm(c.fileOf(contents.LastPiece(parts)))))
 
 				_, err := readCluster(t.Context(), c.reader(), time.Time{})
 				_, faults := c.verify()
 				for _, err := range []error{err, faults} {
-					if !IsUnsound(err) || !strings.Contains(err.Error(), whole.object.Key) {
-						t.Errorf("got %v, want an error that names %s", err, whole.object.Key)
+					if !contents.IsUnsound(err) || !strings.Contains(err.Error(), whole.Object.Key) {
+						t.Errorf("got %v, want an error that names %s", err, whole.Object.Key)
 					}
 				}
-				if _, err := c.restored("large", Moment{}); err != nil {
+				if _, err := c.restored("large", contents.Moment{}); err != nil {
 					t.Errorf("the keys of a keyspace need no catalog: %v", err)
 				}
 
 				c.audit()
-				c.wait(2 * shipInterval)
+				c.wait(2 * contents.ShipInterval)
 				c.expectCatalog()
 			})
 		})
@@ -188,13 +191,13 @@ func TestCatalogWithoutItsAnchorIsRefusedByName(t *testing.T) {
 func TestRetentionKeepsWhatCatalogsBuildOn(t *testing.T) {
 	// Each catalog is at the index and the day of its position, and its run begins at from.
 	from := []wire.Index{1: 1, 2: 1, 3: 1, 4: 4, 5: 4, 6: 4, 7: 4, 8: 4, 9: 0}
-	var history History
+	var history contents.History
 	for to := 1; to < len(from); to++ {
-		history.pieces = append(history.pieces, snapshotAt(from[to], wire.Index(to), int64(to)*dayMillis))
+		history.Pieces = append(history.Pieces, snapshotAt(from[to], wire.Index(to), int64(to)*contents.DayMillis))
 	}
 	// A catalog's own time is up three days after its position.
 	for day, want := range map[int64]int{4: 0, 5: 0, 6: 3, 7: 3, 9: 3, 10: 3, 11: 8, 99: 8} {
-		if expired, _ := expiredPieces(&history, false, day*dayMillis, dayMillis); len(expired) != want {
+		if expired, _ := ship.ExpiredPieces(&history, false, day*contents.DayMillis, contents.DayMillis); len(expired) != want {
 			t.Errorf("on day %d, %d catalogs expire, want %d", day, len(expired), want)
 		}
 	}
@@ -203,18 +206,18 @@ func TestRetentionKeepsWhatCatalogsBuildOn(t *testing.T) {
 // A run ends with a whole catalog at the index of its last diff, and the next run builds on that.
 func TestRunExpiresWithinTwiceTheRetention(t *testing.T) {
 	const day = 24 * time.Hour
-	for _, keep := range []time.Duration{MinKeep, time.Hour, day, 32 * time.Hour, 2 * day, 30 * day} {
-		end := runLength(keep).Milliseconds()
-		history := History{[]piece{
+	for _, keep := range []time.Duration{local.MinKeep, time.Hour, day, 32 * time.Hour, 2 * day, 30 * day} {
+		end := ship.RunLength(keep).Milliseconds()
+		history := contents.History{Pieces: []contents.Piece{
 			snapshotAt(1, 1, 0), snapshotAt(1, 2, 0),
 			snapshotAt(2, 2, end), snapshotAt(2, 3, end),
 		}}
-		if expired, _ := expiredPieces(&history, false, 2*keep.Milliseconds(), keep.Milliseconds()); len(expired) != 2 {
+		if expired, _ := ship.ExpiredPieces(&history, false, 2*keep.Milliseconds(), keep.Milliseconds()); len(expired) != 2 {
 			t.Errorf("with a retention of %v, %d catalogs expire, want the 2 of the first run", keep, len(expired))
 		}
 	}
 }
 
-func snapshotAt(from, to wire.Index, at int64) piece {
-	return piece{Kind: records.KindSnapshot, From: from, To: to, First: at, Last: at}
+func snapshotAt(from, to wire.Index, at int64) contents.Piece {
+	return contents.Piece{Kind: records.KindSnapshot, From: from, To: to, First: at, Last: at}
 }

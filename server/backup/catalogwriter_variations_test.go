@@ -24,14 +24,17 @@ import (
 	"flotilla/internal/testutil/agetest"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/local"
 	"flotilla/server/backup/internal/records"
+	"flotilla/server/backup/internal/ship"
 	"flotilla/snapshotstream"
 )
 
 func (c *cluster) expectWholeCatalog(why string) {
 	c.t.Helper()
-	if newest := lastPiece(c.savedCatalogs()); newest.isDiff() {
-		c.t.Errorf("%s, the newest catalog is the diff %s", why, newest.object.Key)
+	if newest := contents.LastPiece(c.savedCatalogs()); newest.IsDiff() {
+		c.t.Errorf("%s, the newest catalog is the diff %s", why, newest.Object.Key)
 	}
 }
 
@@ -41,14 +44,14 @@ func TestAuditReplacesARunThatHasLostAnObject(t *testing.T) {
 		"damaged": flipByte,
 		"cut off": func(file string) error { return os.Truncate(file, 100) },
 	} {
-		for _, part := range []int{1, 2 * maxAnchors} {
+		for _, part := range []int{1, 2 * contents.MaxAnchors} {
 			t.Run(fmt.Sprint(name, part), func(t *testing.T) {
 				simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 					c.startRun(catalog.Backup{})
 					check(t, harm(c.fileOf(c.newestParts()[part])))
 					c.expectCatalog()
 					c.audit()
-					c.wait(2 * shipInterval)
+					c.wait(2 * contents.ShipInterval)
 					c.expectWholeCatalog("after the audit")
 					c.auditNow()
 					c.expectFindings("after the next audit")
@@ -65,9 +68,9 @@ func TestNewCoordinatorReplacesARunThatHasLostAnObject(t *testing.T) {
 			simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 				c.startRun(catalog.Backup{})
 				c.stop(1)
-				check(t, harm(c.fileOf(lastPiece(c.newestParts()))))
+				check(t, harm(c.fileOf(contents.LastPiece(c.newestParts()))))
 				c.startAll()
-				c.wait(4 * shipInterval)
+				c.wait(4 * contents.ShipInterval)
 				c.expectWholeCatalog("after the restart")
 				c.expectIntact()
 			})
@@ -89,11 +92,11 @@ func TestNoCatalogBuildsOnAFailedUpload(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		c.growCatalog()
 		c.configure(catalog.Backup{})
-		for refused := range 4*maxAnchors + 2 {
+		for refused := range 4*contents.MaxAnchors + 2 {
 			rig := c.newWriterRig()
-			rig.to.bucket = &refusingBucket{Bucket: rig.to.bucket, before: refused}
+			rig.to.Bucket = &refusingBucket{Bucket: rig.to.Bucket, before: refused}
 			failures := 0
-			for range 2 * maxAnchors {
+			for range 2 * contents.MaxAnchors {
 				rig.reserveName()
 				if rig.save() != nil {
 					failures++
@@ -133,21 +136,21 @@ func TestLastRunOfAnIdleClusterExpires(t *testing.T) {
 				if restarts {
 					c.stop(1)
 					c.startAll()
-					c.wait(4 * shipInterval)
+					c.wait(4 * contents.ShipInterval)
 					if now := c.savedCatalogs(); len(now) != len(run) {
 						t.Errorf("an unchanged catalog is saved again: %d, and then %d", len(run), len(now))
 					}
 				}
-				c.wait(runLength(keep))
+				c.wait(ship.RunLength(keep))
 				c.expectWholeCatalog("at the end of the run")
 
 				for later := time.Duration(0); later <= 2*keep; later += keep / 40 {
 					at := time.Now().Add(later)
-					_, err := c.retainAt(c.nodes[1], c.openTarget(), retentionTime{wall: at, slowest: at})
+					_, err := c.retainAt(c.nodes[1], c.openTarget(), ship.RetentionTime{Wall: at, Slowest: at})
 					check(t, err)
 					r := c.reader()
 					for _, p := range c.savedCatalogs() {
-						_, err := r.readCatalog(t.Context(), p)
+						_, err := r.ReadCatalog(t.Context(), p)
 						check(t, err)
 					}
 				}
@@ -187,7 +190,7 @@ func TestNewKeyOpensTheCatalogByItself(t *testing.T) {
 			c.source.IdentityFiles = []string{file}
 
 			b := catalog.Backup{Recipients: []string{identity.Recipient().String()}}
-			if c.nodes[1].host.View().Backup().IsZero() {
+			if c.nodes[1].Host.View().Backup().IsZero() {
 				c.startRun(b)
 			} else {
 				c.configure(b)
@@ -205,7 +208,7 @@ func TestCatalogsAreWholeUntilTheUpgradeIsFinalized(t *testing.T) {
 		c.growCatalog()
 		c.configure(catalog.Backup{})
 		early, earlyAt := c.job()
-		if slices.ContainsFunc(c.savedCatalogs(), func(p piece) bool { return p.isDiff() || p.hasSpare() }) {
+		if slices.ContainsFunc(c.savedCatalogs(), func(p contents.Piece) bool { return p.IsDiff() || p.HasSpare() }) {
 			t.Errorf("level 10 has written %v", c.files("groups/0/*"))
 		}
 
@@ -213,7 +216,7 @@ func TestCatalogsAreWholeUntilTheUpgradeIsFinalized(t *testing.T) {
 		c.top = level.Version11
 		c.startAll()
 		late, lateAt := c.job()
-		if newest := lastPiece(c.savedCatalogs()); !newest.isDiff() {
+		if newest := contents.LastPiece(c.savedCatalogs()); !newest.IsDiff() {
 			t.Error("level 11 has written no diff")
 		}
 		c.expectKeyspaceAt(early, earlyAt)
@@ -225,8 +228,8 @@ func TestCatalogsAreWholeUntilTheUpgradeIsFinalized(t *testing.T) {
 // writerRig saves a catalog of its own to a folder of its own in a cluster's bucket.
 type writerRig struct {
 	t      *testing.T
-	to     *target
-	writer catalogWriter
+	to     *local.Target
+	writer ship.CatalogWriter
 	view   catalog.View
 	state  snapshotstream.State
 	// sums has the checksum of each catalog that was saved, or may have been, by its index.
@@ -237,13 +240,13 @@ func (c *cluster) newWriterRig() *writerRig {
 	b, err := bucket.Open(c.source.Location, nil)
 	check(c.t, err)
 	c.t.Cleanup(b.Close)
-	host := c.nodes[1].host
+	host := c.nodes[1].Host
 	header, err := host.Group(wire.MetadataGroup).Export(c.t.Context(), io.Discard)
 	check(c.t, err)
 	rig := &writerRig{t: c.t, view: *host.View(), state: header.State, sums: map[wire.Index][32]byte{}}
 	rig.view.Groups = slices.Clone(rig.view.Groups)
-	rig.to = &target{bucket: b, settings: catalog.Backup{KeepSeconds: 30 * 24 * 3600}}
-	rand.Read(rig.to.timelineID[:])
+	rig.to = &local.Target{Bucket: b, Settings: catalog.Backup{KeepSeconds: 30 * 24 * 3600}}
+	rand.Read(rig.to.TimelineID[:])
 	return rig
 }
 
@@ -269,22 +272,22 @@ func (rig *writerRig) save() error {
 
 	rig.sums[rig.state.Index] = sha256.Sum256(file.Bytes())
 	e := snapshotAt(0, rig.state.Index, time.Now().UnixMilli()).Extent
-	_, err = rig.writer.put(rig.t.Context(), rig.to, level.Top, e, records.Ties{}, file.Bytes())
+	_, err = rig.writer.Put(rig.t.Context(), rig.to, level.Top, e, records.Ties{}, file.Bytes())
 	return err
 }
 
 // expectReadable checks every step-th of the stored catalogs, and returns the size of all.
 func (rig *writerRig) expectReadable(step int) (size int64) {
-	r := NewReader(rig.to.bucket, rig.to.timelineID)
-	snapshots, err := r.findSnapshots(rig.t.Context(), wire.MetadataGroup, wholeHistory)
+	r := contents.NewReader(rig.to.Bucket, rig.to.TimelineID)
+	snapshots, err := r.FindSnapshots(rig.t.Context(), wire.MetadataGroup, contents.WholeHistory)
 	check(rig.t, err)
 	for i, p := range snapshots {
-		size += p.size()
+		size += p.Size()
 		if i%step != 0 {
 			continue
 		}
-		if file, err := r.readCatalogFile(rig.t.Context(), p); err != nil || sha256.Sum256(file.content) != rig.sums[p.To] {
-			rig.t.Fatalf("%s is not what was saved: %v", p.object.Key, err)
+		if file, err := r.ReadCatalogFile(rig.t.Context(), p); err != nil || sha256.Sum256(file.Content) != rig.sums[p.To] {
+			rig.t.Fatalf("%s is not what was saved: %v", p.Object.Key, err)
 		}
 	}
 	return size
@@ -327,7 +330,7 @@ func TestRunsExpireOneAfterTheOther(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		c.startRun(catalog.Backup{KeepSeconds: int64(keep.Seconds())})
 		expire := func() {
-			now := retentionTime{wall: time.Now(), slowest: time.Now()}
+			now := ship.RetentionTime{Wall: time.Now(), Slowest: time.Now()}
 			_, err := c.retainAt(c.nodes[1], c.openTarget(), now)
 			check(t, err)
 		}
@@ -337,25 +340,25 @@ func TestRunsExpireOneAfterTheOther(t *testing.T) {
 				c.stop(1)
 				c.startAll()
 			}
-			c.wait(runLength(keep) + 4*shipInterval)
+			c.wait(ship.RunLength(keep) + 4*contents.ShipInterval)
 			c.expectWholeCatalog("at the end of a run")
 			expire()
 			catalogs := c.savedCatalogs()
 			if age := time.Since(time.UnixMilli(catalogs[1].Last)); age > 2*keep {
 				t.Fatalf("after %d runs, a catalog is left that was replaced %v ago", run, age)
 			}
-			if to, last := lastPiece(catalogs).To, c.nodes[1].host.View().Applied; to > last {
+			if to, last := contents.LastPiece(catalogs).To, c.nodes[1].Host.View().Applied; to > last {
 				t.Fatalf("after %d runs, a catalog has the index %d, and the last command %d", run, to, last)
 			}
 		}
 
-		newest := lastPiece(c.savedCatalogs())
+		newest := contents.LastPiece(c.savedCatalogs())
 		c.wait(2 * keep)
 		expire()
 		c.auditNow()
-		c.wait(4 * shipInterval)
+		c.wait(4 * contents.ShipInterval)
 		if left := c.savedCatalogs(); len(left) != 1 || left[0].Extent != newest.Extent {
-			t.Errorf("%s has been saved again: %v", newest.object.Key, c.files("groups/0/*"))
+			t.Errorf("%s has been saved again: %v", newest.Object.Key, c.files("groups/0/*"))
 		}
 		c.expectCatalog()
 		c.expectIntact()

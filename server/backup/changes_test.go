@@ -7,6 +7,7 @@ import (
 	"flotilla"
 	"flotilla/internal/format/mvccwire"
 	"flotilla/server/backup/internal/records"
+	"flotilla/server/backup/internal/ship"
 )
 
 // The replica has restarted, and so does not know when it has first applied the commands.
@@ -17,7 +18,7 @@ func TestCommandWithoutATimeDelaysNoLaterOne(t *testing.T) {
 		{Index: 2, Data: mvccwire.AppendTime(put("b", "v", 0), proposed)},
 	}
 	var e records.Extent
-	encodeChanges(&e, commands, nil)
+	ship.EncodeChanges(&e, commands, nil)
 	if e.First != proposed || e.Last != proposed {
 		t.Errorf("the changes are from %d to %d, want %d", e.First, e.Last, proposed)
 	}

@@ -5,14 +5,14 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"testing"
 
 	"flotilla/internal/format/mvccwire"
+	"flotilla/server/backup/internal/contents"
 )
 
 // changes answers q for keyspace "a", with a line for each key. Unless q has groups, all may be
 // read.
-func (c *cluster) changes(q ChangeQuery) (lines []string, doubt, err error) {
+func (c *cluster) changes(q contents.ChangeQuery) (lines []string, doubt, err error) {
 	r := c.reader()
 	q.Name = "a"
 	if q.Groups == nil {
@@ -69,7 +69,7 @@ func (l *ledger) checkChanges() {
 		if after.revision == before.revision {
 			continue
 		}
-		q := ChangeQuery{First: before.revision + 1, Last: after.revision}
+		q := contents.ChangeQuery{First: before.revision + 1, Last: after.revision}
 		prefixes := [][]string{{""}, {"2/", "0/", "0/3"}, {"1/", ""}}[l.random.IntN(3)]
 		for _, prefix := range prefixes {
 			q.Keys = append(q.Keys, mvccwire.PrefixRange([]byte(prefix)))
@@ -92,21 +92,6 @@ func (l *ledger) checkChanges() {
 		}
 		if err != nil || doubt != nil || !slices.Equal(got, want) {
 			l.t.Errorf("revisions %d..%d of %q: got %q, %v, %v\nwant %q", q.First, q.Last, prefixes, got, doubt, err, want)
-		}
-	}
-}
-
-func TestOverlappingRangesAreReadOnce(t *testing.T) {
-	key := func(k string) mvccwire.KeyRange { return mvccwire.KeyRange{Key: []byte(k)} }
-	prefix := func(p string) mvccwire.KeyRange { return mvccwire.PrefixRange([]byte(p)) }
-	for want, ranges := range map[string][]mvccwire.KeyRange{
-		`[{"\x00" "\x00"}]`:             nil,
-		`[{"a" "b"}]`:                   {key("a"), prefix("ab"), prefix("a"), key("ac")},
-		`[{"a" "a\x00"} {"b" "b\x00"}]`: {key("b"), key("a"), key("b")},
-		`[{"a" "b"} {"\xff" "\x00"}]`:   {key("\xff"), prefix("\xff"), key("\xff1"), prefix("a")},
-	} {
-		if got := fmt.Sprintf("%q", disjoint(ranges)); got != want {
-			t.Errorf("got %s, want %s", got, want)
 		}
 	}
 }

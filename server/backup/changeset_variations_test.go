@@ -14,6 +14,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/format/mvccwire"
 	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/contents"
 )
 
 func deleteKeys(keys mvccwire.KeyRange) []byte {
@@ -24,13 +25,13 @@ var deleteAllKeys = deleteKeys(mvccwire.PrefixRange(nil))
 
 func (c *cluster) expectChanges(first, last int64, wantsDoubt bool, want ...string) {
 	c.t.Helper()
-	got, doubt, err := c.changes(ChangeQuery{First: first, Last: last})
+	got, doubt, err := c.changes(contents.ChangeQuery{First: first, Last: last})
 	if err != nil || (doubt != nil) != wantsDoubt || !slices.Equal(got, want) {
 		c.t.Errorf("revisions %d..%d: got %q, the doubt %v, and %v\nwant %q", first, last, got, doubt, err, want)
 	}
 }
 
-func (c *cluster) expectNoChanges(q ChangeQuery, want error, text string) {
+func (c *cluster) expectNoChanges(q contents.ChangeQuery, want error, text string) {
 	c.t.Helper()
 	if got, _, err := c.changes(q); !errors.Is(err, want) || !strings.Contains(err.Error(), text) {
 		c.t.Errorf("revisions %d..%d: got %q, %v\nwant the error %q with %q", q.First, q.Last, got, err, want, text)
@@ -42,7 +43,7 @@ func TestChangeSetAroundAGap(t *testing.T) {
 		g := c.createBackedUp("a")
 		c.apply(g, put("k", "v", 0))
 		c.apply(g, deleteAllKeys)
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		c.expectChanges(3, 3, false, "k: v @2 -> ")
 
 		c.stopBackup()
@@ -54,11 +55,11 @@ func TestChangeSetAroundAGap(t *testing.T) {
 		c.expectChanges(3, 3, true, "k: v @2 -> ")
 		c.expectChanges(2, 2, false, "k:  -> v @2")
 		c.expectChanges(5, 5, false, "k: within @4 -> after @5")
-		c.expectNoChanges(ChangeQuery{First: 4, Last: 4}, ErrNoMoment, "nothing leads")
-		c.expectNoChanges(ChangeQuery{First: 3, Last: 5}, ErrNoMoment, "nothing leads")
-		c.expectNoChanges(ChangeQuery{First: 5, Last: 6}, ErrNoMoment, "to revision 5")
-		c.expectNoChanges(ChangeQuery{First: 1, Last: 2}, ErrNoMoment, "only after revision 1")
-		c.expectNoChanges(ChangeQuery{First: 2, Last: 2, Groups: []wire.GroupID{g + 1}}, ErrOtherTenant, "")
+		c.expectNoChanges(contents.ChangeQuery{First: 4, Last: 4}, contents.ErrNoMoment, "nothing leads")
+		c.expectNoChanges(contents.ChangeQuery{First: 3, Last: 5}, contents.ErrNoMoment, "nothing leads")
+		c.expectNoChanges(contents.ChangeQuery{First: 5, Last: 6}, contents.ErrNoMoment, "to revision 5")
+		c.expectNoChanges(contents.ChangeQuery{First: 1, Last: 2}, contents.ErrNoMoment, "only after revision 1")
+		c.expectNoChanges(contents.ChangeQuery{First: 2, Last: 2, Groups: []wire.GroupID{g + 1}}, contents.ErrOtherTenant, "")
 	})
 }
 
@@ -70,8 +71,8 @@ func TestChangeSetRefusesARecovery(t *testing.T) {
 		after := c.putAndShip(g, "after").revision
 
 		c.expectChanges(after, after, false, fmt.Sprint("k: before @2 -> after @", after))
-		for _, q := range []ChangeQuery{{First: 2, Last: after}, {First: 3, Last: 3}, {First: after - 1, Last: after}} {
-			c.expectNoChanges(q, ErrNoMoment, "has skipped revision")
+		for _, q := range []contents.ChangeQuery{{First: 2, Last: after}, {First: 3, Last: 3}, {First: after - 1, Last: after}} {
+			c.expectNoChanges(q, contents.ErrNoMoment, "has skipped revision")
 		}
 	})
 }
@@ -82,9 +83,9 @@ func TestChangeSetGoesOnFromABaseWithItsRevision(t *testing.T) {
 		g := c.createBackedUp("a")
 		c.apply(g, put("k", "v", 0))
 		c.apply(g, deleteAllKeys)
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		c.apply(g, mvccwire.Request(mvccwire.OpLeaseGrant, mvccwire.AppendInt(mvccwire.AppendInt(nil, 1, 600), 2, 7)))
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		c.configure(catalog.Backup{Series: 100})
 		c.putAndShip(g, "again")
 		c.expectChanges(3, 3, false, "k: v @2 -> written later")
@@ -98,7 +99,7 @@ func TestChangeSetDoubtsACompactionBeforeTheFirstBaseOfARestore(t *testing.T) {
 			g := c.createBackedUp("a")
 			c.apply(g, put("k", "v", 0))
 			c.apply(g, deleteAllKeys)
-			c.wait(2 * shipInterval)
+			c.wait(2 * contents.ShipInterval)
 			c.setBucketUp(false)
 			g = c.replace(c.nodes[1], "a", g).Group
 			c.apply(g, put("k", "again", 0))
@@ -111,7 +112,7 @@ func TestChangeSetDoubtsACompactionBeforeTheFirstBaseOfARestore(t *testing.T) {
 				want = "k: v @2 -> "
 			}
 			c.setBucketUp(true)
-			c.wait(4 * shipInterval)
+			c.wait(4 * contents.ShipInterval)
 			c.expectChanges(3, 3, compacts, want)
 		})
 	}
@@ -129,9 +130,9 @@ func TestChangeSetFindsACompactedLaterWrite(t *testing.T) {
 			c.apply(g, deleteAllKeys)
 			last := c.apply(g, put("k", "v", 0))
 			c.apply(g, mvccwire.Request(mvccwire.OpCompact, mvccwire.AppendInt(nil, 1, last.revision)))
-			c.wait(2 * shipInterval)
+			c.wait(2 * contents.ShipInterval)
 			c.configure(catalog.Backup{Series: uint64(100 + i)})
-			c.wait(2 * shipInterval)
+			c.wait(2 * contents.ShipInterval)
 		}
 		c.expectChanges(5, 5, false, "early: v @2 -> written later", "late: v @3 -> written later", "never: v @4 -> ")
 	})
@@ -153,7 +154,7 @@ func TestChangeSetDoubtsWhatFollowsDamage(t *testing.T) {
 		stored[20] ^= 1
 		check(t, os.WriteFile(changes[len(changes)-1], stored, 0o600))
 		c.expectChanges(3, 3, true, "k: v @2 -> ")
-		c.expectNoChanges(ChangeQuery{First: 3, Last: 4}, ErrDamaged, "")
+		c.expectNoChanges(contents.ChangeQuery{First: 3, Last: 4}, contents.ErrDamaged, "")
 	})
 }
 
@@ -167,8 +168,8 @@ func TestChangeSetOfMoreThanOneRead(t *testing.T) {
 			want = append(want, fmt.Sprintf("%d: %s @%d -> ", i, value, i+2))
 		}
 		c.apply(g, deleteAllKeys)
-		c.wait(2 * shipInterval)
-		if got, _, err := c.changes(ChangeQuery{First: 7, Last: 7}); err != nil || !slices.Equal(got, want) {
+		c.wait(2 * contents.ShipInterval)
+		if got, _, err := c.changes(contents.ChangeQuery{First: 7, Last: 7}); err != nil || !slices.Equal(got, want) {
 			t.Errorf("got %.8q, %v", got, err)
 		}
 	})

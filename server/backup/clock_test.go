@@ -10,7 +10,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/server/backup/internal/records"
+	"flotilla/server/backup/internal/contents"
 )
 
 const year = 365 * 24 * time.Hour
@@ -39,9 +39,9 @@ func TestClockThatIsAheadExpiresNothingEarly(t *testing.T) {
 				c.leader(old)
 				c.replace(c.nodes[1], "a", old)
 				c.configure(catalog.Backup{KeepSeconds: 300})
-				check(t, c.nodes[1].host.Admin().DeleteKeyspace(t.Context(), "gone"))
+				check(t, c.nodes[1].Host.Admin().DeleteKeyspace(t.Context(), "gone"))
 				for c.files("keyspaces/gone/*/ended*") == nil {
-					c.wait(shipInterval)
+					c.wait(contents.ShipInterval)
 				}
 
 				if restart {
@@ -52,8 +52,8 @@ func TestClockThatIsAheadExpiresNothingEarly(t *testing.T) {
 					c.startAll()
 				}
 				c.wait(3 * time.Minute)
-				c.expect("gone", Moment{}, gone)
-				if c.nodes[1].host.View().NameOf(old) == "" {
+				c.expect("gone", contents.Moment{}, gone)
+				if c.nodes[1].Host.View().NameOf(old) == "" {
 					t.Error("the replaced keyspace has expired")
 				}
 
@@ -76,54 +76,19 @@ func TestDeadlineOfAPeerWhoseClockWasBehindIsNotOver(t *testing.T) {
 		skew.Store(int64(-year))
 		c.replace(c.nodes[2], "a", old)
 
-		target, err := c.nodes[1].open(c.nodes[1].host.View().Backup())
+		target, err := c.nodes[1].Open(c.nodes[1].Host.View().Backup())
 		check(t, err)
-		defer target.close()
-		if _, err := c.nodes[1].retention.retain(t.Context(), target); err == nil {
+		defer target.Close()
+		if _, err := c.nodes[1].Retention.Retain(t.Context(), target); err == nil {
 			t.Error("the retention does not report the clock")
 		}
 		skew.Store(0)
-		_, err = c.nodes[1].retention.retain(t.Context(), target)
+		_, err = c.nodes[1].Retention.Retain(t.Context(), target)
 		check(t, err)
 
 		c.wait(70 * time.Second)
-		if c.nodes[1].host.View().NameOf(old) == "" {
+		if c.nodes[1].Host.View().NameOf(old) == "" {
 			t.Error("the replaced keyspace has expired")
 		}
 	})
-}
-
-func TestRetentionGoesByNoBaseThatIsDatedTooEarly(t *testing.T) {
-	const now, keep = 100 * dayMillis, 7 * dayMillis
-	for name, tc := range map[string]struct {
-		change, base int64
-		expired      int
-	}{
-		"both are old":             {now - 9*dayMillis, now - 8*dayMillis, 2},
-		"the base is backdated":    {now - dayMillis, now - 50*dayMillis, 0},
-		"the change is in a while": {now + 50*dayMillis, now - 8*dayMillis, 2},
-	} {
-		l := History{[]piece{
-			{Kind: records.KindBase, To: 1, Last: now - 60*dayMillis},
-			{Kind: records.KindChanges, From: 1, To: 2, Last: tc.change},
-			{Kind: records.KindBase, To: 2, Last: tc.base},
-		}}
-		if expired, _ := expiredPieces(&l, false, now, keep); len(expired) != tc.expired {
-			t.Errorf("%s: %d pieces expire, want %d", name, len(expired), tc.expired)
-		}
-	}
-}
-
-func TestTimesInTheFutureHoldNothingUp(t *testing.T) {
-	now := time.Now().UnixMilli()
-	future := now + dayMillis
-	x := withoutFutureTimes(records.Watermark{To: 5, Until: future, Seen: now}, now)
-	if x != (records.Watermark{To: 5, Seen: now}) {
-		t.Errorf("watermark %+v", x)
-	}
-	for shipped, want := range map[int64]bool{future: true, now: false, now - dayMillis: true} {
-		if got := (position{BaseAt: future, Shipped: shipped}).snapshotOlderThan(time.Hour); got != want {
-			t.Errorf("a snapshot of %d ms from now is due: %v", shipped-now, got)
-		}
-	}
 }

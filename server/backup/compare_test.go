@@ -20,26 +20,30 @@ import (
 	"flotilla/internal/testutil/s3test"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/local"
+	"flotilla/server/backup/internal/ship"
+	"flotilla/server/backup/internal/timeline"
 )
 
 // cutOff cuts a node of three off, and returns the other two. The methods of c then use only those.
-func (c *cluster) cutOff(left *Shipper) (gone []flotilla.NodeID) {
-	delete(c.nodes, left.host.NodeID())
+func (c *cluster) cutOff(left *ship.Shipper) (gone []flotilla.NodeID) {
+	delete(c.nodes, left.Host.NodeID())
 	for id := range c.nodes {
 		gone = append(gone, id)
-		c.net.Cut(c.addrs[left.host.NodeID()], c.addrs[id])
+		c.net.Cut(c.addrs[left.Host.NodeID()], c.addrs[id])
 	}
 	return gone
 }
 
 // compared compares the replicas of some keyspaces at a node with the backup.
-func (c *cluster) compared(at *Shipper, groups ...flotilla.GroupID) (ahead []string, result ops.BackupComparison) {
+func (c *cluster) compared(at *ship.Shipper, groups ...flotilla.GroupID) (ahead []string, result ops.BackupComparison) {
 	c.t.Helper()
 	var list []ops.Remains
 	for _, g := range groups {
-		list = append(list, ops.Remains{Group: g, Keyspace: at.host.View().NameOf(g), Source: at.host.NodeID()})
+		list = append(list, ops.Remains{Group: g, Keyspace: at.Host.View().NameOf(g), Source: at.Host.NodeID()})
 	}
-	result, err := at.comparer.Compare(c.t.Context(), ops.BackupLocation{}, list)
+	result, err := at.Comparer.Compare(c.t.Context(), ops.BackupLocation{}, list)
 	check(c.t, err)
 	for _, r := range list {
 		if result.Copies[r.Group].Ahead {
@@ -55,12 +59,12 @@ func (c *cluster) compared(at *Shipper, groups ...flotilla.GroupID) (ahead []str
 // proposeAtOnce has a node propose some entries without waiting for any of them. It goes past the
 // check of the voters' disks, which may wait for a voter that is cut off. The commands would then
 // share one entry.
-func (c *cluster) proposeAtOnce(at *Shipper, g flotilla.GroupID, entries int) {
+func (c *cluster) proposeAtOnce(at *ship.Shipper, g flotilla.GroupID, entries int) {
 	for i := range entries {
 		go func() {
 			ctx, cancel := context.WithTimeout(c.t.Context(), time.Second)
 			defer cancel()
-			_, _ = at.host.Group(g).Propose(ctx, put("k", fmt.Sprint("at once ", i), 0))
+			_, _ = at.Host.Group(g).Propose(ctx, put("k", fmt.Sprint("at once ", i), 0))
 		}()
 		_ = syncutil.Sleep(c.t.Context(), 200*time.Microsecond)
 	}
@@ -87,18 +91,18 @@ func TestBackupIsComparedWithTheSurvivor(t *testing.T) {
 		left := c.leader(deposed)
 		gone := c.cutOff(left)
 		c.proposeAtOnce(left, deposed, 10)
-		c.wait(3 * shipInterval)
+		c.wait(3 * contents.ShipInterval)
 		c.create("newcomer")
 		c.apply(deposed, put("k", "late", 0))
 		late := c.apply(behind, put("k", "late", 0))
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		each(gone, c.kill)
-		c.nodes[left.host.NodeID()] = left
-		c.wait(shipInterval)
+		c.nodes[left.Host.NodeID()] = left
+		c.wait(contents.ShipInterval)
 
 		want := []string{"behind", "deposed", "only newcomer"}
 		ahead, result := c.compared(left, idle, behind, deposed)
-		if last, _, _ := left.host.Group(deposed).LogEnd(); last <= result.Copies[deposed].Index {
+		if last, _, _ := left.Host.Group(deposed).LogEnd(); last <= result.Copies[deposed].Index {
 			t.Fatalf("the deposed leader's log ends at %d, and the backup at %d", last, result.Copies[deposed].Index)
 		}
 
@@ -108,7 +112,7 @@ func TestBackupIsComparedWithTheSurvivor(t *testing.T) {
 		}
 
 		c.recoverWithout(gone)
-		c.wait(2 * followerCheckAfter)
+		c.wait(2 * local.FollowerCheckAfter)
 		timelines := c.timelines(2)
 		ahead, result = c.compared(left, idle, behind, deposed)
 		if found := result.Copies[behind]; !slices.Equal(ahead, want) || !found.Earlier || found.Timeline != timelines[0].ID {
@@ -118,8 +122,8 @@ func TestBackupIsComparedWithTheSurvivor(t *testing.T) {
 			t.Errorf("findings %v", got)
 		}
 
-		check(t, left.recovery.Settle(t.Context(), ops.BackupLocation{}, []string{timelines[0].ID}))
-		c.wait(2 * shipInterval)
+		check(t, left.Recovery.Settle(t.Context(), ops.BackupLocation{}, []string{timelines[0].ID}))
+		c.wait(2 * contents.ShipInterval)
 		ahead, _ = c.compared(left, idle, behind, deposed)
 		if !slices.Equal(ahead, want[:2]) || c.findings() != nil {
 			t.Errorf("in a settled life the backup has more of %q, and the findings are %v", ahead, c.findings())
@@ -127,10 +131,10 @@ func TestBackupIsComparedWithTheSurvivor(t *testing.T) {
 
 		// The lost nodes start again, out of the survivor's reach.
 		each(gone, c.start)
-		c.wait(6 * shipInterval)
+		c.wait(6 * contents.ShipInterval)
 		c.timelines(2)
-		if !strings.Contains(fmt.Sprint(c.nodes[gone[0]].reporter.Findings()), "recovered without this node") {
-			t.Errorf("a lost node has the findings %v", c.nodes[gone[0]].reporter.Findings())
+		if !strings.Contains(fmt.Sprint(c.nodes[gone[0]].Reporter.Findings()), "recovered without this node") {
+			t.Errorf("a lost node has the findings %v", c.nodes[gone[0]].Reporter.Findings())
 		}
 	})
 }
@@ -141,19 +145,19 @@ func TestSurvivorWithALowCommitIndexIsNotBehind(t *testing.T) {
 		g := c.create("a")
 		c.configure(b)
 		leader := c.leader(g)
-		follower := leader.host.NodeID()%3 + 1
+		follower := leader.Host.NodeID()%3 + 1
 		c.apply(g, put("k", "awake", 0))
 		c.proposeAtOnce(leader, g, 4)
 		// the entries take 1 ms to arrive, and the commit index 3 ms
 		c.wait(1500 * time.Microsecond)
 		c.kill(follower)
-		c.wait(3 * shipInterval)
+		c.wait(3 * contents.ShipInterval)
 		c.killAll()
 		c.start(follower)
-		c.wait(shipInterval)
+		c.wait(contents.ShipInterval)
 		ahead, result := c.compared(c.nodes[follower], g)
-		last, _, _ := c.nodes[follower].host.Group(g).LogEnd()
-		if r, _ := c.nodes[follower].host.Replica(g); r.Commit+1 >= last || last != result.Copies[g].Index {
+		last, _, _ := c.nodes[follower].Host.Group(g).LogEnd()
+		if r, _ := c.nodes[follower].Host.Replica(g); r.Commit+1 >= last || last != result.Copies[g].Index {
 			t.Fatalf("the replica has %d entries, of which %d are committed, and the backup ends at %d",
 				last, r.Commit, result.Copies[g].Index)
 		}
@@ -167,7 +171,7 @@ func TestBackupThatCannotBeReadMayBeAhead(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")
 		c.apply(g, put("k", "v", 0))
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		packs := c.files("packs/*")
 		check(t, os.Truncate(packs[len(packs)-1], 10))
 		if _, result := c.compared(c.nodes[1], g); !result.Copies[g].Ahead || result.Copies[g].Doubt == "" {
@@ -175,7 +179,7 @@ func TestBackupThatCannotBeReadMayBeAhead(t *testing.T) {
 		}
 		c.setBucketUp(false)
 		for _, state := range []string{"missing", "empty"} {
-			if result, err := c.nodes[1].comparer.Compare(t.Context(), ops.BackupLocation{}, nil); err == nil {
+			if result, err := c.nodes[1].Comparer.Compare(t.Context(), ops.BackupLocation{}, nil); err == nil {
 				t.Errorf("a directory that is %s: %+v", state, result)
 			}
 			check(t, os.MkdirAll(c.source.URL, 0o700))
@@ -191,21 +195,21 @@ func TestTimelinesWithForksAreListedConcurrently(t *testing.T) {
 		server.Fail(s3test.Aged(s3age.Age{PageTime: time.Second}))
 		timeToList := func(timelines int) time.Duration {
 			s := c.nodes[1]
-			compared := &comparison{view: s.host.View()}
+			compared := &timeline.Comparison{View: s.Host.View()}
 			for i := range timelines {
-				compared.timelines = append(compared.timelines, &timelineEnds{
-					Reader:  to.reader(),
-					earlier: i > 0,
-					forks:   []catalog.Fork{{Epoch: wire.MaxNumber}},
-					byName:  map[string][]groupEnd{},
+				compared.Timelines = append(compared.Timelines, &timeline.TimelineEnds{
+					Reader:  to.Reader(),
+					Earlier: i > 0,
+					Forks:   []catalog.Fork{{Epoch: wire.MaxNumber}},
+					ByName:  map[string][]contents.GroupEnd{},
 				})
 			}
 
 			began := time.Now()
-			check(t, s.comparer.listNeededTimelines(t.Context(), compared, nil))
-			for i, timeline := range compared.timelines {
-				if len(timeline.byName["a"]) != 1 {
-					t.Errorf("life %d has these ends of the keyspace: %v", i, timeline.byName["a"])
+			check(t, s.Comparer.ListNeededTimelines(t.Context(), compared, nil))
+			for i, timeline := range compared.Timelines {
+				if len(timeline.ByName["a"]) != 1 {
+					t.Errorf("life %d has these ends of the keyspace: %v", i, timeline.ByName["a"])
 				}
 			}
 			return time.Since(began)

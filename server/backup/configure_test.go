@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/minio/minio-go/v7"
+
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/admin/carry"
@@ -21,8 +23,8 @@ import (
 	"flotilla/internal/testutil/s3test"
 	"flotilla/quictransport/peerrpc"
 	"flotilla/raft/wire"
-
-	"github.com/minio/minio-go/v7"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/ship"
 )
 
 const yearSeconds = 365 * 24 * 60 * 60
@@ -43,8 +45,8 @@ func (c *cluster) copyOfBackup() string {
 func (c *cluster) expectLastSettings(location string, want ops.LastSettings) {
 	c.t.Helper()
 	var got ops.LastSettings
-	c.retry(func(ctx context.Context, s *Shipper) (err error) {
-		got, err = s.configurer.handleShowLastSettings(ctx, ops.BackupLocation{URL: location})
+	c.retry(func(ctx context.Context, s *ship.Shipper) (err error) {
+		got, err = s.Configurer.HandleShowLastSettings(ctx, ops.BackupLocation{URL: location})
 		return err
 	})
 	got.LatestWasEncrypted = false // it is not about the place
@@ -97,7 +99,7 @@ func TestLatestEncryptionIsRememberedAfterAStop(t *testing.T) {
 	withAndWithoutEncryption(t, func(t *testing.T, c *cluster, b catalog.Backup) {
 		c.configure(b)
 		c.stopBackup()
-		got, err := c.nodes[1].configurer.handleShowLastSettings(t.Context(), ops.BackupLocation{URL: filepath.Join(c.dir, "new")})
+		got, err := c.nodes[1].Configurer.HandleShowLastSettings(t.Context(), ops.BackupLocation{URL: filepath.Join(c.dir, "new")})
 		if err != nil || got.LatestWasEncrypted != (len(b.Recipients) > 0) {
 			t.Errorf("with %d keys: %+v, %v", len(b.Recipients), got, err)
 		}
@@ -136,17 +138,17 @@ func TestLastSettingsOfALostClusterThatWasEncrypted(t *testing.T) {
 	b := catalog.Backup{KeepSeconds: yearSeconds, EverySeconds: 60, Recipients: []string{key.Recipient().String()}}
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		c.configure(b)
-		recorded := carry.ClusterMissing(property.WholeCluster, c.nodes[1].host.View())
+		recorded := carry.ClusterMissing(property.WholeCluster, c.nodes[1].Host.View())
 		c.killAll()
 		c.remove(filepath.Join(c.dir, "1"))
 		c.startAll()
 		c.expectLastSettings(c.source.URL, ops.LastSettings{Encrypted: true})
-		_, err := c.nodes[1].host.Group(0).Propose(t.Context(), catalog.SetMissing{Missing: recorded}.Append(nil))
+		_, err := c.nodes[1].Host.Group(0).Propose(t.Context(), catalog.SetMissing{Missing: recorded}.Append(nil))
 		check(t, err)
 
 		want := ops.LastSettings{KeepSeconds: yearSeconds, EverySeconds: 60, Encrypted: true, IsInherited: true}
 		c.expectLastSettings(c.source.URL, want)
-		got, err := c.nodes[1].configurer.handleShowLastSettings(t.Context(), ops.BackupLocation{URL: filepath.Join(c.dir, "new")})
+		got, err := c.nodes[1].Configurer.HandleShowLastSettings(t.Context(), ops.BackupLocation{URL: filepath.Join(c.dir, "new")})
 		if err != nil || !got.LatestWasEncrypted {
 			t.Errorf("at a new place: %+v, %v", got, err)
 		}
@@ -164,7 +166,7 @@ func TestLastSettingsOfALostCluster(t *testing.T) {
 
 		// This is what a restore of the cluster records.
 		missing := catalog.SetMissing{Missing: []catalog.Missing{{Name: property.Backup}}}
-		_, err := c.nodes[1].host.Group(0).Propose(t.Context(), missing.Append(nil))
+		_, err := c.nodes[1].Host.Group(0).Propose(t.Context(), missing.Append(nil))
 		check(t, err)
 		want.IsInherited = true
 		c.expectLastSettings(c.source.URL, want)
@@ -185,9 +187,9 @@ func TestNewSeriesInTheSameLocationLeavesNoGap(t *testing.T) {
 			c.configure(catalog.Backup{})
 		},
 		"anew and a crash": func(c *cluster) {
-			check(c.t, c.nodes[1].configurer.Configure(c.t.Context(), catalog.Backup{To: c.source.URL, Series: 1}))
+			check(c.t, c.nodes[1].Configurer.Configure(c.t.Context(), catalog.Backup{To: c.source.URL, Series: 1}))
 			c.restartAll()
-			c.wait(3 * shipInterval)
+			c.wait(3 * contents.ShipInterval)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -199,12 +201,12 @@ func TestNewSeriesInTheSameLocationLeavesNoGap(t *testing.T) {
 				c.setBucketUp(true)
 				begin(c)
 
-				c.expect("a", Moment{Revision: unshipped.revision}, unshipped)
-				c.expect("a", Moment{}, last)
+				c.expect("a", contents.Moment{Revision: unshipped.revision}, unshipped)
+				c.expect("a", contents.Moment{}, last)
 				if compared, faults := c.verify(); compared != 1 || faults != nil {
 					t.Errorf("verify has compared %d new bases: %v", compared, faults)
 				}
-				left, _ := c.nodes[1].former.handleShowLeftTimelines(t.Context(), ops.None{})
+				left, _ := c.nodes[1].Former.HandleShowLeftTimelines(t.Context(), ops.None{})
 				for _, l := range left.Timelines {
 					if !l.AtPresentLocation {
 						t.Errorf("the backup is said to have left %+v", l.Location)
@@ -235,16 +237,16 @@ func TestOtherAddressOfTheServerIsTheSameLocation(t *testing.T) {
 		s := c.nodes[1]
 		b := catalog.Backup{Endpoint: at.Endpoint, Region: at.Region, Credentials: at.Credentials, KeepSeconds: yearSeconds}
 		c.configure(b)
-		was := s.host.View().Backup()
+		was := s.Host.View().Backup()
 
 		b.Endpoint = strings.Replace(at.Endpoint, "127.0.0.1", "127.0.0.2", 1)
 		location := ops.BackupLocation{URL: at.URL + "/", Endpoint: b.Endpoint, Region: b.Region, Credentials: b.Credentials}
-		last, err := s.configurer.handleShowLastSettings(t.Context(), location)
+		last, err := s.Configurer.HandleShowLastSettings(t.Context(), location)
 		if err != nil || last.KeepSeconds != yearSeconds || !last.IsPresent || !last.GoesOn {
 			t.Errorf("the last settings are %+v: %v", last, err)
 		}
 		c.configure(b)
-		if now := s.host.View().Backup(); now.Continues != was.Series {
+		if now := s.Host.View().Backup(); now.Continues != was.Series {
 			t.Errorf("%+v does not continue %+v", now, was)
 		}
 	})
@@ -257,8 +259,8 @@ func TestCopyOfTheBackupIsAnotherLocation(t *testing.T) {
 		last := c.putAndShip(g, "not in the copy")
 		c.source.URL = copied
 		c.configure(catalog.Backup{})
-		c.expect("a", Moment{}, last)
-		if view := c.nodes[1].host.View(); view.Backup().Continues != 0 || len(view.FormerBackups()) != 1 {
+		c.expect("a", contents.Moment{}, last)
+		if view := c.nodes[1].Host.View(); view.Backup().Continues != 0 || len(view.FormerBackups()) != 1 {
 			t.Errorf("the settings are %+v, and the former places %+v", view.Backup(), view.FormerBackups())
 		}
 	})
@@ -275,8 +277,8 @@ func TestNewSeriesFillsADirectoryThatWasRemoved(t *testing.T) {
 		last := c.apply(g, put("k", "unshipped", 0))
 
 		c.configure(catalog.Backup{Series: 1})
-		c.expect("a", Moment{}, last)
-		c.expect("a", Moment{Time: c.complete("a")}, last)
+		c.expect("a", contents.Moment{}, last)
+		c.expect("a", contents.Moment{Time: c.complete("a")}, last)
 		if _, faults := c.verify(); faults != nil {
 			t.Error(faults)
 		}
@@ -291,13 +293,13 @@ func TestRefusedSettingsLeaveABareMountPointBare(t *testing.T) {
 		c.apply(g, put("k", "unshipped", 0))
 		// The nodes of a test share all directories, so node 2 only answers as if it had another.
 		// It takes long enough for a round of uploads.
-		probeService.Serve(c.nodes[2].host, func(_ context.Context, _ flotilla.NodeID, p probe) (peerrpc.None, error) {
-			c.wait(2 * shipInterval)
+		ship.ProbeService.Serve(c.nodes[2].Host, func(_ context.Context, _ flotilla.NodeID, p ship.Probe) (peerrpc.None, error) {
+			c.wait(2 * contents.ShipInterval)
 			return peerrpc.None{}, &wire.Error{Code: wire.CodeConflict, Detail: p.Settings.To + " is another"}
 		})
 
 		for _, to := range []string{c.source.URL, filepath.Join(c.source.URL, "new", "place")} {
-			err := c.nodes[1].configurer.Configure(t.Context(), catalog.Backup{To: to, Series: 1})
+			err := c.nodes[1].Configurer.Configure(t.Context(), catalog.Backup{To: to, Series: 1})
 			if want := fmt.Sprintf("node 2 cannot use %s: %[1]s is another", to); !strings.HasSuffix(fmt.Sprint(err), want) {
 				t.Errorf("got %v, want %q", err, want)
 			}
@@ -313,7 +315,7 @@ func TestOmittedDurationsKeepTheirLastValuesForTheLocation(t *testing.T) {
 		expectKept := func(after string) {
 			t.Helper()
 			c.configure(catalog.Backup{})
-			if b := c.nodes[1].host.View().Backup(); b.KeepSeconds != yearSeconds || b.EverySeconds != 60 {
+			if b := c.nodes[1].Host.View().Backup(); b.KeepSeconds != yearSeconds || b.EverySeconds != 60 {
 				t.Errorf("after %s, the settings are %+v", after, b)
 			}
 		}
@@ -322,22 +324,22 @@ func TestOmittedDurationsKeepTheirLastValuesForTheLocation(t *testing.T) {
 		c.stopBackup()
 		expectKept("a stop")
 		elsewhere := catalog.Backup{To: filepath.Join(c.dir, "elsewhere"), KeepSeconds: 600, EverySeconds: 600}
-		check(t, c.nodes[1].configurer.Configure(t.Context(), elsewhere))
+		check(t, c.nodes[1].Configurer.Configure(t.Context(), elsewhere))
 		expectKept("a move")
 	})
 }
 
 func TestTheLocationMustLieOutsideEveryDataDirectory(t *testing.T) {
 	simulateRunning(t, 2, func(t *testing.T, c *cluster) {
-		inner, link := filepath.Join(c.nodes[1].dir, "inner"), filepath.Join(c.dir, "link")
+		inner, link := filepath.Join(c.nodes[1].Dir, "inner"), filepath.Join(c.dir, "link")
 		check(t, os.Mkdir(inner, 0o700))
 		check(t, os.Symlink(inner, link))
-		for _, location := range []string{c.nodes[1].dir, inner, link, link + "/new/place", c.nodes[2].dir + "/backups"} {
-			err := c.nodes[1].configurer.Configure(t.Context(), catalog.Backup{To: location})
+		for _, location := range []string{c.nodes[1].Dir, inner, link, link + "/new/place", c.nodes[2].Dir + "/backups"} {
+			err := c.nodes[1].Configurer.Configure(t.Context(), catalog.Backup{To: location})
 			if !strings.Contains(fmt.Sprint(err), "inside the data directory") {
 				t.Errorf("the place %s gives %v", location, err)
 			}
 		}
-		check(t, c.nodes[1].configurer.Configure(t.Context(), catalog.Backup{To: c.nodes[1].dir + "-backups"}))
+		check(t, c.nodes[1].Configurer.Configure(t.Context(), catalog.Backup{To: c.nodes[1].Dir + "-backups"}))
 	})
 }

@@ -22,7 +22,11 @@ import (
 	"flotilla/internal/host/recovery"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/kv"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/local"
+	"flotilla/server/backup/internal/progress"
 	"flotilla/server/backup/internal/records"
+	"flotilla/server/backup/internal/ship"
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/archive"
 )
@@ -33,7 +37,7 @@ func (c *cluster) twoOfFive(b catalog.Backup) (g flotilla.GroupID, stay, gone []
 	c.startAll()
 	g = c.create("a")
 	c.configure(b)
-	r, _ := c.leader(g).host.Replica(g)
+	r, _ := c.leader(g).Host.Replica(g)
 	for id := range c.addrs {
 		stay = r.Voters[:2]
 		if !slices.Contains(stay, id) {
@@ -51,11 +55,11 @@ func each(ids []flotilla.NodeID, do func(flotilla.NodeID)) {
 
 func (c *cluster) recoverWithout(gone []flotilla.NodeID) {
 	c.t.Helper()
-	c.retry(func(ctx context.Context, s *Shipper) error {
-		_, err := recovery.Run(ctx, s.host, ops.LostNodes{Nodes: gone})
+	c.retry(func(ctx context.Context, s *ship.Shipper) error {
+		_, err := recovery.Run(ctx, s.Host, ops.LostNodes{Nodes: gone})
 		return err
 	})
-	c.wait(6 * shipInterval)
+	c.wait(6 * contents.ShipInterval)
 }
 
 // dial returns a client of one node, which the caller must close.
@@ -64,7 +68,7 @@ func (c *cluster) dial(at flotilla.NodeID) *client.Client {
 	testenv.EmptyPools()
 	cl, err := client.Dial(c.t.Context(), client.Config{
 		Endpoints: []string{c.addrs[at]},
-		TLS:       c.nodes[at].host.TLS().DialNode(protocol.ALPN, 0),
+		TLS:       c.nodes[at].Host.TLS().DialNode(protocol.ALPN, 0),
 		Conn:      c.net.Listen(c.t, "127.0.10.99:7400"),
 	})
 	check(c.t, err)
@@ -75,7 +79,7 @@ func (c *cluster) dial(at flotilla.NodeID) *client.Client {
 // group of kv have no leader.
 func (c *cluster) expectPartialArchive(at flotilla.NodeID, g flotilla.GroupID) {
 	c.t.Helper()
-	host := c.nodes[at].host
+	host := c.nodes[at].Host
 	cl := c.dial(at)
 	defer cl.Close()
 
@@ -115,13 +119,13 @@ func TestBackupGoesOnWithoutGroup0(t *testing.T) {
 		past := []recordedState{c.writeAndExpect(g, "without group 0"), c.apply(g, put("k", "before the crash", 0))}
 		c.killAll()
 		for _, id := range stay { // this makes every group unverified
-			check(t, os.RemoveAll(filepath.Join(c.dir, fmt.Sprint(id), positionsFile)))
+			check(t, os.RemoveAll(filepath.Join(c.dir, fmt.Sprint(id), progress.PositionsFile)))
 		}
 
 		each(stay, c.start)
 		past = append(past, c.writeAndExpect(g, "after a cold start"))
 		c.expectPartialArchive(stay[0], g)
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		if len(c.files("keyspaces/a/*/*changes*")) == 0 {
 			t.Error("no node sorts the packs")
 		}
@@ -130,10 +134,10 @@ func TestBackupGoesOnWithoutGroup0(t *testing.T) {
 		c.killAll()
 		each(stay, c.start)
 		past = append(past, c.writeAndExpect(g, "after the recovery"))
-		c.wait(4 * shipInterval)
+		c.wait(4 * contents.ShipInterval)
 		c.timelines(1)
 		for _, m := range past {
-			c.expect("a", Moment{Revision: m.revision}, m)
+			c.expect("a", contents.Moment{Revision: m.revision}, m)
 		}
 		if marks := c.files("recoveries/[0-9]*"); len(marks) != 1 || c.findings() != nil {
 			t.Errorf("marks %v, findings %v", marks, c.findings())
@@ -151,9 +155,9 @@ func TestRecoveryLeavesWhatItHasLostInTheBucket(t *testing.T) {
 			for _, id := range gone {
 				ignoreHeartbeat(c.nodes[id]) // Or else they would stay out until the recovery.
 			}
-			c.wait(3 * shipInterval)
+			c.wait(3 * contents.ShipInterval)
 			unknown := c.apply(c.create("b"), put("k", "v", 0))
-			c.wait(2 * shipInterval)
+			c.wait(2 * contents.ShipInterval)
 			each(gone, c.kill)
 			if coldStart {
 				c.killAll()
@@ -166,7 +170,7 @@ func TestRecoveryLeavesWhatItHasLostInTheBucket(t *testing.T) {
 			c.source.Timeline = timelines[1].ID
 			c.writeAndExpect(g, "in the new life")
 			c.source.Timeline = timelines[0].ID
-			c.expect("b", Moment{}, unknown)
+			c.expect("b", contents.Moment{}, unknown)
 		})
 	}
 }
@@ -183,39 +187,39 @@ func TestBackupFollowsAGroupThatIsRecoveredBehindIt(t *testing.T) {
 		c.configure(catalog.Backup{EverySeconds: 60})
 		// it leads neither group, so that the folder gets ahead of it in group 1 alone
 		left := c.nodes[1]
-		for left.leads(0) || left.leads(1) {
-			left = c.nodes[left.host.NodeID()+1]
+		for left.Leads(0) || left.Leads(1) {
+			left = c.nodes[left.Host.NodeID()+1]
 		}
 
-		self := left.host.NodeID()
+		self := left.Host.NodeID()
 		gone := slices.DeleteFunc([]flotilla.NodeID{1, 2, 3}, func(id flotilla.NodeID) bool { return id == self })
-		last, _, err := left.host.Group(1).LogEnd()
+		last, _, err := left.Host.Group(1).LogEnd()
 		check(t, err)
-		if began, err := left.recovery.PrepareRecovery(ctx, ops.BackupLocation{}, 1, last); began || err != nil {
+		if began, err := left.Recovery.PrepareRecovery(ctx, ops.BackupLocation{}, 1, last); began || err != nil {
 			t.Fatalf("a backup that is not ahead begins a life: %v, %v", began, err)
 		}
 
 		each(gone, func(id flotilla.NodeID) { c.net.Cut(c.addrs[self], c.addrs[id]) })
 		for range 20 {
-			_, err := c.nodes[gone[0]].host.Group(1).Propose(ctx, command)
+			_, err := c.nodes[gone[0]].Host.Group(1).Propose(ctx, command)
 			check(t, err)
 		}
 
-		c.wait(time.Minute + 2*shipInterval)
+		c.wait(time.Minute + 2*contents.ShipInterval)
 		lost := saved()
 		each(gone, c.kill)
 		c.recoverWithout(gone)
 		c.timelines(1)
-		plan, err := groupsAt(left.host).PlanOne(ctx, 1)
+		plan, err := groupsAt(left.Host).PlanOne(ctx, 1)
 		check(t, err)
 		for _, want := range []bool{true, false} { // the command may be repeated
-			if began, err := left.recovery.PrepareRecovery(ctx, ops.BackupLocation{}, 1, plan.KeptUpTo); began != want || err != nil {
+			if began, err := left.Recovery.PrepareRecovery(ctx, ops.BackupLocation{}, 1, plan.KeptUpTo); began != want || err != nil {
 				t.Fatalf("a new life: %v, %v; want %v", began, err, want)
 			}
 		}
 
-		check(t, recoverInPlace(ctx, groupsAt(left.host), 1))
-		c.wait(4 * shipInterval)
+		check(t, recoverInPlace(ctx, groupsAt(left.Host), 1))
+		c.wait(4 * contents.ShipInterval)
 		timelines := c.timelines(2)
 		c.source.Timeline = timelines[0].ID
 		if saved() != lost {
@@ -234,12 +238,12 @@ func TestNewLeaderShipsABacklogAtOnce(t *testing.T) {
 		g := c.createBackedUp("a")
 		c.setBucketUp(false)
 		m := c.apply(g, put("k", "v", 0))
-		c.wait(shipInterval)
-		c.kill(c.leader(g).host.NodeID())
+		c.wait(contents.ShipInterval)
+		c.kill(c.leader(g).Host.NodeID())
 		c.setBucketUp(true)
 		c.leader(g)
-		c.wait(2 * pollInterval)
-		c.expect("a", Moment{}, m)
+		c.wait(2 * local.PollInterval)
+		c.expect("a", contents.Moment{}, m)
 	})
 }
 
@@ -247,41 +251,21 @@ func TestNextNodeSortsIfTheActingCoordinatorDoesNot(t *testing.T) {
 	simulate(t, 5, func(t *testing.T, c *cluster) {
 		_, stay, gone := c.twoOfFive(catalog.Backup{})
 		each(gone, c.kill)
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		next := c.nodes[stay[1]]
-		next.maintenance.sortIfOverdue(next.host.View().Backup())
+		next.Maintenance.SortIfOverdue(next.Host.View().Backup())
 		packs := c.files("packs/*")
 		if len(packs) == 0 {
 			t.Fatal("it has sorted packs that are new")
 		}
 		check(t, os.Rename(packs[0], filepath.Join(c.source.URL, records.PackKey(
-			next.cluster(), 1, time.Now().Add(-2*sortInterval),
+			next.Cluster(), 1, time.Now().Add(-2*local.SortInterval),
 		))))
-		next.maintenance.sortIfOverdue(next.host.View().Backup())
+		next.Maintenance.SortIfOverdue(next.Host.View().Backup())
 		if len(c.files("packs/*")) > 0 {
 			t.Error("it has left an old pack")
 		}
 	})
-}
-
-func TestWhatCountsAsLostAtAFork(t *testing.T) {
-	f := catalog.Fork{Shared: 8, FirstSkipped: 1, FirstFree: 1000}
-	view := &catalog.View{
-		Spent:  1000,
-		Groups: []catalog.Group{{Recovery: catalog.Recovery{Index: 12, Forks: []catalog.Fork{f}}}, {ID: 500}},
-	}
-	for e, lost := range map[records.Extent]bool{
-		{To: 8}:       false,
-		{To: 9}:       true,
-		{Group: 2}:    true,
-		{Group: 500}:  false,
-		{Group: 1000}: false,
-	} {
-		e.Kind = records.KindSnapshot
-		if got := lostAt(f, view, e); (got != "") != lost {
-			t.Errorf("group %d at index %d: %q", e.Group, e.To, got)
-		}
-	}
 }
 
 // The folder has a catalog that the first recovery has lost. The second recovery alone would take
@@ -290,16 +274,16 @@ func TestEveryRecoveryIsReconciledOnce(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		c.create("a")
 		c.configure(catalog.Backup{})
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		n := c.nodes[1]
-		folder, err := n.open(n.host.View().Backup())
+		folder, err := n.Open(n.Host.View().Backup())
 		check(t, err)
 		agrees := func(forks ...catalog.Fork) bool {
-			view, last := *n.host.View(), forks[len(forks)-1]
+			view, last := *n.Host.View(), forks[len(forks)-1]
 			view.Groups = append([]catalog.Group(nil), view.Groups...)
 			view.Groups[0].Recovery = catalog.Recovery{Index: last.Shared + 1, Epoch: last.Epoch, Forks: forks}
-			check(t, n.reconciler.reconcile(t.Context(), folder, &view))
-			return n.reconciler.isReconciled(&view)
+			check(t, n.Reconciler.Reconcile(t.Context(), folder, &view))
+			return n.Reconciler.IsReconciled(&view)
 		}
 		if !agrees(catalog.Fork{Epoch: 10, Shared: 1000}) ||
 			!agrees(catalog.Fork{Epoch: 10, Shared: 1}, catalog.Fork{Epoch: 20, Shared: 2000}) {

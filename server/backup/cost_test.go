@@ -11,6 +11,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/testutil/agetest"
+	"flotilla/server/backup/internal/contents"
 )
 
 // This measures the table in docs/reference/backup.md#bytes. Run it with -v to see the figures.
@@ -41,7 +42,7 @@ func TestBytesOfASmallWrite(t *testing.T) {
 					value := make([]byte, 100)
 					rand.Read(value)
 					check(t, c.write(c.nodes[1], g, put("orders/1", string(value), 0)))
-					c.wait(shipInterval)
+					c.wait(contents.ShipInterval)
 				}
 				packed := (c.bytesOfKeyspaces() - before) / rounds
 				c.sort()

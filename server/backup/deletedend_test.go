@@ -11,6 +11,7 @@ import (
 	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/host/steward"
 	"flotilla/internal/testutil/admintest"
+	"flotilla/server/backup/internal/contents"
 )
 
 // deleteAndLose has the keyspace "a" apply a last command, and deletes it. The bucket then loses
@@ -26,7 +27,7 @@ func (c *cluster) deleteAndLose(last []byte, patterns ...string) recordedState {
 	}
 	before := files()
 	c.apply(g, last)
-	c.warningOf(admintest.Of(c.nodes[1].host), "a", steward.Gently)
+	c.warningOf(admintest.Of(c.nodes[1].Host), "a", steward.Gently)
 	c.expectKept(g, false)
 	for _, file := range files() {
 		if !slices.Contains(before, file) {
@@ -41,22 +42,22 @@ func TestDeletedKeyspaceDoesNotComeBackOlder(t *testing.T) {
 		left := c.deleteAndLose(put("k", "new", 0), "packs/*")
 		expectLoss := func(when string) {
 			t.Helper()
-			if _, err := c.restored("a", Moment{}); !errors.Is(err, ErrEndsBeforeDeletion) {
+			if _, err := c.restored("a", contents.Moment{}); !errors.Is(err, contents.ErrEndsBeforeDeletion) {
 				t.Errorf("%s, the restore gives %v", when, err)
 			}
 			for _, name := range []string{"", "a"} {
 				var faults error
-				check(t, c.reader().Verify(t.Context(), name, nil, func(v Verdict) { faults = errors.Join(faults, v.Err) }))
-				if !errors.Is(faults, ErrEndsBeforeDeletion) {
+				check(t, c.reader().Verify(t.Context(), name, nil, func(v contents.Verdict) { faults = errors.Join(faults, v.Err) }))
+				if !errors.Is(faults, contents.ErrEndsBeforeDeletion) {
 					t.Errorf("%s, the verification of %q gives %v", when, name, faults)
 				}
 			}
-			c.expect("a", Moment{Revision: left.revision}, left)
+			c.expect("a", contents.Moment{Revision: left.revision}, left)
 		}
 		expectLoss("at once")
 
 		c.create("b")
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		c.sort()
 		c.audit()
 		expectLoss("after a sorting and an audit")
@@ -67,7 +68,7 @@ func TestDeletedKeyspaceDoesNotComeBackWithEarlierUsers(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		addUser := mvccwire.UserAdd.Message(mvccwire.AppendBytes(nil, 1, []byte("u")))
 		c.deleteAndLose(mvccwire.Request(mvccwire.OpAuth, addUser), "packs/*")
-		if _, err := c.restored("a", Moment{}); !errors.Is(err, ErrEndsBeforeDeletion) {
+		if _, err := c.restored("a", contents.Moment{}); !errors.Is(err, contents.ErrEndsBeforeDeletion) {
 			t.Errorf("the restore gives %v", err)
 		}
 	})
@@ -76,19 +77,19 @@ func TestDeletedKeyspaceDoesNotComeBackWithEarlierUsers(t *testing.T) {
 func TestDeletedKeyspaceDoesNotComeBackOlderWithoutItsLastCatalog(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		left := c.deleteAndLose(put("k", "new", 0), "packs/*", "groups/*/*")
-		c.wait(2 * shipInterval)
-		if _, err := c.restored("a", Moment{}); !errors.Is(err, ErrNoMoment) {
+		c.wait(2 * contents.ShipInterval)
+		if _, err := c.restored("a", contents.Moment{}); !errors.Is(err, contents.ErrNoMoment) {
 			t.Errorf("the restore gives %v", err)
 		}
-		c.expect("a", Moment{Revision: left.revision}, left)
+		c.expect("a", contents.Moment{Revision: left.revision}, left)
 	})
 }
 
 func TestDeletedKeyspaceWithAllItsUploadsIsSound(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		before := c.deleteAndLose(put("k", "new", 0))
-		c.wait(2 * shipInterval)
-		c.expectRevision("a", Moment{}, before.revision+1)
+		c.wait(2 * contents.ShipInterval)
+		c.expectRevision("a", contents.Moment{}, before.revision+1)
 		if _, faults := c.verify(); faults != nil {
 			t.Error(faults)
 		}

@@ -12,6 +12,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/testutil/s3test"
+	"flotilla/server/backup/internal/contents"
 )
 
 // refusals says which uploads a bucket refuses.
@@ -43,8 +44,8 @@ func (c *cluster) deleteUnsaved() (flotilla.GroupID, *refusals) {
 	c.delete("a")
 
 	o.ofAll.Store(false)
-	c.wait(8 * shipInterval)
-	c.expectRevision("a", Moment{}, last.revision)
+	c.wait(8 * contents.ShipInterval)
+	c.expectRevision("a", contents.Moment{}, last.revision)
 	return g, o
 }
 
@@ -59,7 +60,7 @@ func TestWaitingDeletionEndsOnlyAfterACatalogWithItIsSaved(t *testing.T) {
 				c.killAll()
 				o.ofCatalogs.Store(false)
 				c.startAll()
-				c.wait(6 * shipInterval)
+				c.wait(6 * contents.ShipInterval)
 				c.expectKept(g, false)
 			})
 		})
@@ -70,7 +71,7 @@ func TestDeletionThatLacksOnlyItsCatalogTakesNoLooks(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		_, o := c.deleteUnsaved()
 		o.looks.Store(0)
-		c.wait(10 * shipInterval)
+		c.wait(10 * contents.ShipInterval)
 		if n := o.looks.Load(); n > 1 { // An audit may take one.
 			t.Errorf("the keyspace was listed %d times", n)
 		}

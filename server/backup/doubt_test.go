@@ -17,7 +17,11 @@ import (
 	"flotilla"
 	"flotilla/internal/format/mvccwire"
 	"flotilla/server/backup/bucket"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/local"
+	"flotilla/server/backup/internal/progress"
 	"flotilla/server/backup/internal/records"
+	"flotilla/server/backup/internal/ship"
 )
 
 // timedWrite is a put that is acknowledged some seconds after the beginning, while its leader's
@@ -28,8 +32,8 @@ type timedWrite struct{ at, off int }
 // one clock.
 type forged struct {
 	*cluster
-	target *target
-	base   piece
+	target *local.Target
+	base   contents.Piece
 	began  time.Time
 	// packs, unless nil, makes ship store packs, and collects them in log order.
 	packs []bucket.Object
@@ -41,13 +45,13 @@ type forged struct {
 func forge(t *testing.T, f func(*testing.T, *forged)) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		c.createBackedUp("a")
-		target, err := c.nodes[1].open(c.nodes[1].host.View().Backup())
+		target, err := c.nodes[1].Open(c.nodes[1].Host.View().Backup())
 		check(t, err)
-		defer target.close()
+		defer target.Close()
 		c.killAll()
 		histories, err := historiesNamed(t.Context(), c.reader(), "a")
 		check(t, err)
-		f(t, &forged{cluster: c, target: target, base: histories[0].ofKind(records.KindBase)[0], began: time.Now()})
+		f(t, &forged{cluster: c, target: target, base: histories[0].OfKind(records.KindBase)[0], began: time.Now()})
 	})
 }
 
@@ -67,7 +71,7 @@ func (f *forged) ship(released bool, batches ...[]timedWrite) {
 	}
 	for _, batch := range batches {
 		var commands []flotilla.Command
-		var points []appliedPoint
+		var points []progress.AppliedPoint
 		e.From = e.To
 		for _, w := range batch {
 			e.To, e.Revision = e.To+1, e.Revision+1
@@ -77,15 +81,15 @@ func (f *forged) ship(released bool, batches ...[]timedWrite) {
 				Term:  1,
 				Data:  mvccwire.AppendTime(put("k", "v", 0), stamp),
 			})
-			points = append(points, appliedPoint{e.To, e.Revision, stamp, stamp})
+			points = append(points, progress.AppliedPoint{Index: e.To, Revision: e.Revision, First: stamp, Last: stamp})
 		}
 
-		content := encodeChanges(&e, commands, points)
+		content := ship.EncodeChanges(&e, commands, points)
 		before := (records.Change{})
 		if released {
 			content = nil
 			for i, command := range commands {
-				c := records.Change{Command: command, Time: max(points[i].last, before.Time)}
+				c := records.Change{Command: command, Time: max(points[i].Last, before.Time)}
 				content, before, e.Last = records.AppendChange(content, c, before), c, c.Time
 			}
 		}
@@ -98,11 +102,11 @@ func (f *forged) ship(released bool, batches ...[]timedWrite) {
 			return err
 		}
 		if f.packs == nil {
-			check(f.t, f.target.putPiece(f.t.Context(), e, fill))
+			check(f.t, f.target.PutPiece(f.t.Context(), e, fill))
 			continue
 		}
-		key := records.PackKey(f.target.timelineID, 1, time.Now())
-		check(f.t, putObject(f.t.Context(), f.target.bucket, key, f.target.writer(), fill))
+		key := records.PackKey(f.target.TimelineID, 1, time.Now())
+		check(f.t, contents.PutObject(f.t.Context(), f.target.Bucket, key, f.target.Writer(), fill))
 		stored, err := os.Stat(filepath.Join(f.source.URL, key))
 		check(f.t, err)
 		f.packs = append(f.packs, bucket.Object{Key: key, Size: stored.Size()})
@@ -116,19 +120,19 @@ func (f *forged) sortPacks(packs []bucket.Object, released, interrupted bool) {
 	spool, err := os.CreateTemp(f.dir, "spool")
 	check(f.t, err)
 	defer spool.Close()
-	b := &batch{limit: maxSpoolBytes, spool: spool}
-	_, err = b.download(ctx, f.target, packs)
+	b := &ship.Batch{Limit: ship.MaxSpoolBytes, Spool: spool}
+	_, err = b.Download(ctx, f.target, packs)
 	check(f.t, err)
 	if released {
-		check(f.t, b.put(ctx, f.target, b.sections[f.base.Group]))
+		check(f.t, b.Put(ctx, f.target, b.Sections[f.base.Group]))
 	} else {
-		check(f.t, b.upload(ctx, f.target))
+		check(f.t, b.Upload(ctx, f.target))
 	}
-	added := newInventory()
-	added.add(b.stored...)
-	check(f.t, added.store(ctx, f.target.bucket, f.target.timelineID))
+	added := contents.NewInventory()
+	added.Add(b.Stored...)
+	check(f.t, added.Store(ctx, f.target.Bucket, f.target.TimelineID))
 	if !interrupted {
-		check(f.t, f.target.bucket.Delete(ctx, b.toDelete))
+		check(f.t, f.target.Bucket.Delete(ctx, b.ToDelete))
 	}
 }
 
@@ -220,8 +224,8 @@ func TestSortingHidesNoWrongClock(t *testing.T) {
 				f.ship(false, slices.Collect(slices.Chunk(writes, 2))...)
 				f.wait(time.Hour)
 				expectRefusal := func(when string) {
-					got, err := f.restored("a", Moment{Time: f.time(360)})
-					if !errors.Is(err, errClock) {
+					got, err := f.restored("a", contents.Moment{Time: f.time(360)})
+					if !errors.Is(err, contents.ErrClock) {
 						t.Errorf("%s: revision %d, %v; it was %d", when, got.revision, err, f.revisionAt(writes, 360))
 					}
 				}
@@ -267,14 +271,14 @@ func TestBaseHidesNoFallAtTheStartOfAnObject(t *testing.T) {
 						f.expectMoments(writes, nil, []int{100, 360, 1210, baseAt + 10, 3000})
 						return
 					}
-					got, err := f.restored("a", Moment{Time: f.time(360)})
-					if !errors.Is(err, errClock) {
+					got, err := f.restored("a", contents.Moment{Time: f.time(360)})
+					if !errors.Is(err, contents.ErrClock) {
 						t.Errorf("revision %d, %v; it was %d", got.revision, err, f.revisionAt(writes, 360))
 					}
 					histories, err := historiesNamed(t.Context(), f.reader(), "a")
 					check(t, err)
-					falls := newTimeOrder(histories[0]).falls()
-					if len(falls) != 1 || falls[0].low != f.time(1200).UnixMilli() {
+					falls := contents.NewTimeOrder(histories[0]).Falls()
+					if len(falls) != 1 || falls[0].Low != f.time(1200).UnixMilli() {
 						t.Errorf("the falls are %v; want one, to second 1200", falls)
 					}
 					f.expectMoments(writes, nil, []int{100, 3000})
@@ -286,14 +290,14 @@ func TestBaseHidesNoFallAtTheStartOfAnObject(t *testing.T) {
 
 // putBase stores the state at a revision as a base that is dated at the given second.
 func (f *forged) putBase(revision int64, second int) {
-	s, err := f.reader().Restore(f.t.Context(), "a", Moment{Revision: revision})
+	s, err := f.reader().Restore(f.t.Context(), "a", contents.Moment{Revision: revision})
 	check(f.t, err)
 	defer s.Close()
 
 	e := f.base.Extent
-	e.To, e.Revision = s.index, s.Revision
+	e.To, e.Revision = s.Index, s.Revision
 	e.First, e.Last = f.time(second).UnixMilli(), f.time(second).UnixMilli()
-	check(f.t, f.target.putPiece(f.t.Context(), e, func(w *records.ObjectWriter) error {
+	check(f.t, f.target.PutPiece(f.t.Context(), e, func(w *records.ObjectWriter) error {
 		return w.Add(e, records.Ties{}, func(to io.Writer) error {
 			_, err := s.WriteTo(to)
 			return err
@@ -304,8 +308,8 @@ func (f *forged) putBase(revision int64, second int) {
 func (f *forged) expectMoments(writes []timedWrite, refused, restored []int) {
 	for _, at := range refused {
 		choice := fmt.Sprintf("--revision %d", f.revisionAt(writes, at))
-		got, err := f.restored("a", Moment{Time: f.time(at)})
-		if !errors.Is(err, errClock) ||
+		got, err := f.restored("a", contents.Moment{Time: f.time(at)})
+		if !errors.Is(err, contents.ErrClock) ||
 			!strings.Contains(err.Error(), choice) ||
 			!strings.Contains(err.Error(), "clock") {
 			f.t.Errorf("second %d: revision %d, %v; want a refusal that offers %s", at, got.revision, err, choice)
@@ -313,22 +317,22 @@ func (f *forged) expectMoments(writes []timedWrite, refused, restored []int) {
 	}
 
 	for _, at := range restored {
-		got, err := f.restored("a", Moment{Time: f.time(at)})
+		got, err := f.restored("a", contents.Moment{Time: f.time(at)})
 		if err != nil || got.revision != f.revisionAt(writes, at) {
 			f.t.Errorf("second %d: revision %d, %v; want %d", at, got.revision, err, f.revisionAt(writes, at))
 		}
 	}
 
 	for _, w := range writes {
-		got, err := f.restored("a", Moment{Time: f.time(w.at)})
-		if len(refused) > 0 && !errors.Is(err, errClock) && got.revision != f.revisionAt(writes, w.at) {
+		got, err := f.restored("a", contents.Moment{Time: f.time(w.at)})
+		if len(refused) > 0 && !errors.Is(err, contents.ErrClock) && got.revision != f.revisionAt(writes, w.at) {
 			f.t.Errorf("second %d: revision %d, %v; want %d or a refusal",
 				w.at, got.revision, err, f.revisionAt(writes, w.at))
 		}
 	}
 
 	last := f.base.Revision + int64(len(writes))
-	for _, m := range []Moment{{}, {Revision: last}} {
+	for _, m := range []contents.Moment{{}, {Revision: last}} {
 		if got, err := f.restored("a", m); err != nil || got.revision != last {
 			f.t.Errorf("%+v: revision %d, %v; want %d", m, got.revision, err, last)
 		}
@@ -336,7 +340,7 @@ func (f *forged) expectMoments(writes []timedWrite, refused, restored []int) {
 }
 
 func (f *forged) expectVerified(outOfOrder bool) {
-	check(f.t, f.reader().Verify(f.t.Context(), "a", nil, func(v Verdict) {
+	check(f.t, f.reader().Verify(f.t.Context(), "a", nil, func(v contents.Verdict) {
 		if v.Err != nil || strings.Contains(v.Clock, "clock") != outOfOrder {
 			f.t.Errorf("verify says %q, %v", v.Clock, v.Err)
 		}
@@ -344,9 +348,9 @@ func (f *forged) expectVerified(outOfOrder bool) {
 }
 
 // copyPiece stores the content of a base or a snapshot again, under another extent.
-func (f *forged) copyPiece(p piece, e records.Extent) {
-	check(f.t, f.reader().readPieces(f.t.Context(), []piece{p}, func(_ records.Extent, content io.Reader) error {
-		return f.target.putPiece(f.t.Context(), e, func(w *records.ObjectWriter) error {
+func (f *forged) copyPiece(p contents.Piece, e records.Extent) {
+	check(f.t, f.reader().ReadPieces(f.t.Context(), []contents.Piece{p}, func(_ records.Extent, content io.Reader) error {
+		return f.target.PutPiece(f.t.Context(), e, func(w *records.ObjectWriter) error {
 			return w.Add(e, records.Ties{}, func(to io.Writer) error {
 				_, err := io.Copy(to, content)
 				return err
@@ -359,13 +363,13 @@ func TestBaseThatIsDatedTooEarlyIsNoEarlierState(t *testing.T) {
 	forge(t, func(t *testing.T, f *forged) {
 		f.ship(false, []timedWrite{{100, 0}, {200, 0}})
 		f.wait(time.Hour)
-		s, err := f.reader().Restore(t.Context(), "a", Moment{})
+		s, err := f.reader().Restore(t.Context(), "a", contents.Moment{})
 		check(t, err)
 		defer s.Close()
 
 		e := f.base.Extent
-		e.To, e.Revision, e.First, e.Last = s.index, s.Revision, f.time(50).UnixMilli(), f.time(50).UnixMilli()
-		check(t, f.target.putPiece(t.Context(), e, func(w *records.ObjectWriter) error {
+		e.To, e.Revision, e.First, e.Last = s.Index, s.Revision, f.time(50).UnixMilli(), f.time(50).UnixMilli()
+		check(t, f.target.PutPiece(t.Context(), e, func(w *records.ObjectWriter) error {
 			return w.Add(e, records.Ties{}, func(to io.Writer) error {
 				_, err := s.WriteTo(to)
 				return err
@@ -381,7 +385,7 @@ func TestSuccessorThatIsDatedInTheFutureHidesNothing(t *testing.T) {
 		e.Group, e.First, e.Last = e.Group+1, f.time(3600).UnixMilli(), f.time(3600).UnixMilli()
 		f.copyPiece(f.base, e)
 		f.wait(time.Minute)
-		if got, err := f.restored("a", Moment{Time: f.time(30)}); !errors.Is(err, errClock) {
+		if got, err := f.restored("a", contents.Moment{Time: f.time(30)}); !errors.Is(err, contents.ErrClock) {
 			t.Errorf("revision %d of the earlier keyspace, %v", got.revision, err)
 		}
 	})

@@ -11,12 +11,15 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/ship"
+	"flotilla/server/backup/internal/timeline"
 )
 
 func (c *cluster) stopBackup() {
 	c.t.Helper()
-	c.retry(func(ctx context.Context, s *Shipper) error { return s.configurer.Configure(ctx, catalog.Backup{}) })
-	c.wait(shipInterval)
+	c.retry(func(ctx context.Context, s *ship.Shipper) error { return s.Configurer.Configure(ctx, catalog.Backup{}) })
+	c.wait(contents.ShipInterval)
 }
 
 func (c *cluster) restartAll() {
@@ -36,7 +39,7 @@ func TestMissingWritesOutlastAStopOfTheBackup(t *testing.T) {
 			t.Errorf("the writes are said to be at %q", k.Location)
 		}
 
-		c.callMissingWrites(missingWritesCall{Settles: true})
+		c.callMissingWrites(timeline.MissingWritesCall{Settles: true})
 		c.restartAll()
 		c.expectMissingWrites()
 	})
@@ -49,7 +52,7 @@ func TestAFormerLocationIsComparedOnceItIsBack(t *testing.T) {
 		c.putAndShip(whole, "old")
 		old := c.image()
 		c.putAndShip(a, "lost")
-		c.wait(shipInterval)
+		c.wait(contents.ShipInterval)
 		c.setBucketUp(false)
 		c.revert(old)
 		c.apply(a, put("k", "new", 0))
@@ -58,7 +61,7 @@ func TestAFormerLocationIsComparedOnceItIsBack(t *testing.T) {
 		c.configure(b)
 		c.expectMissingWrites()
 		check(t, os.Rename(was+".away", was))
-		c.wait(leftBehindInterval)
+		c.wait(timeline.LeftBehindInterval)
 		if k := c.expectMissingWrites("a")[0]; k.Location != was || k.Uncertain {
 			t.Errorf("it lacks %+v", k)
 		}
@@ -73,9 +76,9 @@ func TestWhatWasSettledAfterAMoveStaysSettled(t *testing.T) {
 		c.setBucketUp(false)
 		c.moveBackup()
 		c.expectMissingWrites("a", "newcomer")
-		c.callMissingWrites(missingWritesCall{ops.MissingWritesRequest{Keyspace: "a"}, true})
+		c.callMissingWrites(timeline.MissingWritesCall{Selection: ops.MissingWritesRequest{Keyspace: "a"}, Settles: true})
 		check(t, os.Rename(was+".away", was))
-		c.wait(leftBehindInterval)
+		c.wait(timeline.LeftBehindInterval)
 		c.expectMissingWrites("newcomer")
 	})
 }
@@ -86,7 +89,7 @@ func TestAMoveDoesNotBringBackWhatWasSettled(t *testing.T) {
 		c.stopBackup()
 		c.loseWrites(catalog.Backup{})
 		c.expectMissingWrites("a", "newcomer")
-		c.callMissingWrites(missingWritesCall{Settles: true})
+		c.callMissingWrites(timeline.MissingWritesCall{Settles: true})
 		c.moveBackup()
 		c.expectMissingWrites()
 	})
@@ -106,7 +109,7 @@ func TestARevertToBeforeAMoveIsReported(t *testing.T) {
 
 		c.configure(catalog.Backup{})
 		c.expectMissingWrites("a")
-		c.callMissingWrites(missingWritesCall{Settles: true})
+		c.callMissingWrites(timeline.MissingWritesCall{Settles: true})
 		c.source.URL = first
 		c.configure(catalog.Backup{})
 		c.restartAll()
@@ -132,9 +135,9 @@ func TestARevertToBeforeAMoveIsReportedAlthoughTheBackupHadReturned(t *testing.T
 		}
 
 		c.revert(old)
-		c.wait(4 * shipInterval)
+		c.wait(4 * contents.ShipInterval)
 		isMove := func(k ops.MissingWrites) bool { return k.Moved && k.Location == between }
-		if list := c.callMissingWrites(missingWritesCall{}); !slices.ContainsFunc(list, isMove) {
+		if list := c.callMissingWrites(timeline.MissingWritesCall{}); !slices.ContainsFunc(list, isMove) {
 			t.Errorf("the cluster lacks only %+v", list)
 		}
 	})
@@ -154,11 +157,11 @@ func TestARestoreWarnsOfADeletionWhileTheBackupWasAway(t *testing.T) {
 		c.configure(catalog.Backup{})
 
 		c.setBucketUp(false)
-		a, _ := c.nodes[1].host.View().Keyspace("a")
+		a, _ := c.nodes[1].Host.View().Keyspace("a")
 		c.apply(a, put("k", "last", 0))
 		c.delete("a")
 		c.moveBackup()
-		c.wait(4 * shipInterval)
+		c.wait(4 * contents.ShipInterval)
 		between := c.source.URL
 		c.source.URL = first
 		c.setBucketUp(true)
@@ -166,7 +169,7 @@ func TestARestoreWarnsOfADeletionWhileTheBackupWasAway(t *testing.T) {
 		c.delete("late")
 
 		for name, want := range map[string]string{"early": "", "paused": "stopped", "a": "--from " + between, "late": ""} {
-			state, err := c.reader().Restore(t.Context(), name, Moment{})
+			state, err := c.reader().Restore(t.Context(), name, contents.Moment{})
 			check(t, err)
 			check(t, state.Close())
 			if (state.Absence == nil) != (want == "") {
@@ -176,7 +179,7 @@ func TestARestoreWarnsOfADeletionWhileTheBackupWasAway(t *testing.T) {
 			}
 		}
 
-		left, err := c.nodes[1].former.handleShowLeftTimelines(t.Context(), ops.None{})
+		left, err := c.nodes[1].Former.HandleShowLeftTimelines(t.Context(), ops.None{})
 		elsewhere := slices.DeleteFunc(left.Timelines, func(l ops.LeftTimeline) bool { return l.AtPresentLocation })
 		if err != nil || !left.KnowsAllLocations || len(elsewhere) != 1 || elsewhere[0].Location.Location != between {
 			t.Errorf("the lives at former places are %+v: %v", elsewhere, err)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/server/backup/internal/contents"
 )
 
 // A directory without its folder for partial objects takes no Put, as a full one, but lists and
@@ -25,7 +26,7 @@ func TestAFullBucketCanBeFreed(t *testing.T) {
 
 		c.sort()
 		last := c.apply(g, put("k", "in a pack", 0))
-		c.wait(shipInterval + time.Second)
+		c.wait(contents.ShipInterval + time.Second)
 		check(t, os.RemoveAll(filepath.Join(c.source.URL, ".partial")))
 		before := len(c.files("keyspaces/a/*/*"))
 		c.configure(catalog.Backup{KeepSeconds: 60})
@@ -37,7 +38,7 @@ func TestAFullBucketCanBeFreed(t *testing.T) {
 		if after := len(c.files("keyspaces/a/*/*")); after >= before {
 			t.Errorf("of %d objects, %d are left", before, after)
 		}
-		check(t, c.nodes[1].stopper.ForceStop(t.Context()))
-		c.expect("a", Moment{}, last)
+		check(t, c.nodes[1].Stopper.ForceStop(t.Context()))
+		c.expect("a", contents.Moment{}, last)
 	})
 }

@@ -3,7 +3,6 @@
 package backup
 
 import (
-	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -21,7 +20,11 @@ import (
 	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/testutil/agetest"
 	"flotilla/internal/testutil/s3test"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/local"
+	"flotilla/server/backup/internal/progress"
 	"flotilla/server/backup/internal/records"
+	"flotilla/server/backup/internal/ship"
 )
 
 func TestRekeyingLeavesNoGap(t *testing.T) {
@@ -37,7 +40,7 @@ func TestRekeyingLeavesNoGap(t *testing.T) {
 		}
 
 		busy := c.create("busy")
-		still := c.apply(c.create("still"), put("large", strings.Repeat("x", 2*maxPackedBase), 0))
+		still := c.apply(c.create("still"), put("large", strings.Repeat("x", 2*ship.MaxPackedBase), 0))
 		c.configure(catalog.Backup{Recipients: public[:1]})
 		c.setBucketUp(false)
 		unshipped := c.apply(busy, put("k", "1", 0))
@@ -45,30 +48,11 @@ func TestRekeyingLeavesNoGap(t *testing.T) {
 		c.setBucketUp(true)
 		c.configure(catalog.Backup{Recipients: public[1:]})
 		c.source.IdentityFiles = private
-		c.expect("busy", Moment{Time: unshipped.time}, unshipped)
+		c.expect("busy", contents.Moment{Time: unshipped.time}, unshipped)
 		c.source.IdentityFiles = private[1:]
-		c.expect("busy", Moment{}, last)
-		c.expect("still", Moment{}, still)
+		c.expect("busy", contents.Moment{}, last)
+		c.expect("still", contents.Moment{}, still)
 	})
-}
-
-// A replica that is cut off can ship a base long after the keyspace has left that state.
-func TestLateBaseDoesNotReachIntoAGap(t *testing.T) {
-	l := &History{[]piece{
-		{Kind: records.KindBase, To: 1, First: 100, Last: 100},
-		{Kind: records.KindChanges, From: 1, To: 5, First: 200, Last: 200},
-		{Kind: records.KindBase, To: 5, First: 800, Last: 800},
-		{Kind: records.KindBase, To: 9, First: 900, Last: 900},
-	}}
-	for _, at := range []int64{500, 850} {
-		c, err := chooseChain([]*History{l}, Moment{Time: time.UnixMilli(at)})
-		if !errors.Is(err, ErrNoMoment) {
-			t.Errorf("at %d: the state at index %d, %v", at, c.end.To, err)
-		}
-	}
-	if end := l.spans()[0].To.UnixMilli(); end != 200 {
-		t.Errorf("the first span ends at %d", end)
-	}
 }
 
 // Only the nodes can tell that the last objects are missing, and a restore needs that most when the
@@ -81,7 +65,7 @@ func TestReplicaWithoutALeaderSaysWhatWasShipped(t *testing.T) {
 		c.kill(1)
 		c.kill(2)
 		c.wait(time.Minute)
-		if b := c.nodes[3].keyspaces.Figures()[0].Backup; b == nil || b.Revision != m.revision {
+		if b := c.nodes[3].Keyspaces.Figures()[0].Backup; b == nil || b.Revision != m.revision {
 			t.Errorf("%+v", b)
 		}
 	})
@@ -101,17 +85,17 @@ func TestGapIsLoggedOnce(t *testing.T) {
 		old, s := c.create("a"), c.nodes[1]
 		c.configure(catalog.Backup{})
 		g := c.replace(s, "a", old).Group
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		var log strings.Builder
 		synctest.Wait()
-		s.log = slog.New(slog.NewTextHandler(&log, nil))
+		s.Log = slog.New(slog.NewTextHandler(&log, nil))
 		c.setBucketUp(false)
-		s.positions.mu.Lock()
+		s.Positions.Mu.Lock()
 		// the log of a restored keyspace begins later
-		s.positions.positions[g] = position{Group: g, Name: "a", BaseAt: 1}
-		s.positions.mu.Unlock()
+		s.Positions.Positions[g] = progress.Position{Group: g, Name: "a", BaseAt: 1}
+		s.Positions.Mu.Unlock()
 		c.apply(g, put("k", "1", 0))
-		c.wait(3 * shipInterval)
+		c.wait(3 * contents.ShipInterval)
 		synctest.Wait()
 		if strings.Count(log.String(), "has lost commands") != 1 {
 			t.Errorf("the log: %s", &log)
@@ -119,37 +103,24 @@ func TestGapIsLoggedOnce(t *testing.T) {
 	})
 }
 
-// A command has the time at which its leader proposed it. So the first one after a base can be
-// older than the base.
-func TestGapEndsAtABaseWhateverTheTimes(t *testing.T) {
-	l := &History{[]piece{
-		{Kind: records.KindBase, To: 1, First: 100, Last: 100},
-		{Kind: records.KindBase, To: 9, First: 900, Last: 900},
-		{Kind: records.KindChanges, From: 9, To: 12, First: 899, Last: 950},
-	}}
-	if beyond := l.chains()[0].afterGap; beyond.Kind != records.KindBase {
-		t.Errorf("verify would report lost objects before %+v", beyond.Extent)
-	}
-}
-
 // A second base would leave a gap before it, which an audit fills only if the log is still there.
 func TestNewKeyspaceContinuesFromItsFirstBaseAfterACrashOfAllNodes(t *testing.T) {
 	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
 		c.createBackedUp("older") // so that the nodes have just stored their positions
 		g := c.create("new")
-		c.wait(shipInterval + time.Second)
+		c.wait(contents.ShipInterval + time.Second)
 		c.setBucketUp(false)
 		first := c.apply(g, put("k", "1", 0))
 		c.apply(g, put("k", "2", 0))
 		c.killAll()
 		c.startAll()
 		c.setBucketUp(true)
-		c.wait(3 * shipInterval)
+		c.wait(3 * contents.ShipInterval)
 
-		c.expect("new", Moment{Time: first.time}, first)
+		c.expect("new", contents.Moment{Time: first.time}, first)
 		histories, err := historiesNamed(t.Context(), c.reader(), "new")
 		check(t, err)
-		if bases := histories[0].ofKind(records.KindBase); len(bases) != 1 {
+		if bases := histories[0].OfKind(records.KindBase); len(bases) != 1 {
 			t.Errorf("the keyspace has %d bases", len(bases))
 		}
 	})
@@ -163,11 +134,11 @@ func TestBackupResumesAfterACrashWheneverTheLogHasTheCommands(t *testing.T) {
 				g := c.createBackedUp("a")
 				c.setBucketUp(false)
 				c.killAll()
-				check(t, os.RemoveAll(filepath.Join(c.dir, "1", positionsFile)))
+				check(t, os.RemoveAll(filepath.Join(c.dir, "1", progress.PositionsFile)))
 				c.startAll()
 				first := c.apply(g, put("k", "1", 0))
 				if setsAside {
-					_, err := c.nodes[1].keyspaces.Lifecycle().SetAside(t.Context(), "a")
+					_, err := c.nodes[1].Keyspaces.Lifecycle().SetAside(t.Context(), "a")
 					check(t, err)
 				}
 				for size := 0; size <= records.MaxPackBytes && !setsAside; size += 1 << 20 {
@@ -180,7 +151,7 @@ func TestBackupResumesAfterACrashWheneverTheLogHasTheCommands(t *testing.T) {
 				if err != nil || len(spans) != 1 {
 					t.Errorf("the backup has %+v, %v", spans, err)
 				}
-				c.expect("a", Moment{Time: first.time}, first)
+				c.expect("a", contents.Moment{Time: first.time}, first)
 			})
 		})
 	}
@@ -193,8 +164,8 @@ func TestFirstPositionIsStoredBeforeTheNextPackOfABacklog(t *testing.T) {
 		var storedAtUpload []bool // for each pack, whether "new" had its position on disk
 		c.startWithS3(s3test.Fault(s3test.Unavailable).If(func(r *http.Request) bool {
 			if r.Method == http.MethodPut && strings.Contains(r.URL.Path, "/packs/") {
-				_, stored, _ := readPositions(filepath.Join(c.dir, "1", positionsFile))
-				found := slices.ContainsFunc(stored.Positions, func(p position) bool { return p.Name == "new" })
+				_, stored, _ := progress.ReadPositions(filepath.Join(c.dir, "1", progress.PositionsFile))
+				found := slices.ContainsFunc(stored.Positions, func(p progress.Position) bool { return p.Name == "new" })
 				mu.Lock()
 				defer mu.Unlock()
 				storedAtUpload = append(storedAtUpload, found)
@@ -210,10 +181,10 @@ func TestFirstPositionIsStoredBeforeTheNextPackOfABacklog(t *testing.T) {
 		c.create("new")
 		s := c.leader(busy)
 		for range 6 {
-			_, err := s.keyspaces.Propose(t.Context(), s.host.Group(busy), put("k", strings.Repeat("v", maxShareBytes/4), 0))
+			_, err := s.Keyspaces.Propose(t.Context(), s.Host.Group(busy), put("k", strings.Repeat("v", local.MaxShareBytes/4), 0))
 			check(t, err)
 		}
-		c.wait(shipInterval)
+		c.wait(contents.ShipInterval)
 
 		mu.Lock()
 		defer mu.Unlock()
@@ -236,41 +207,16 @@ func TestRestartKeepsTheLogForTheBackup(t *testing.T) {
 			if i == 12 {
 				c.kill(1)
 				// it is written only now and then
-				check(t, os.RemoveAll(filepath.Join(c.dir, "1", positionsFile)))
+				check(t, os.RemoveAll(filepath.Join(c.dir, "1", progress.PositionsFile)))
 				c.start(1)
-				<-c.nodes[1].host.Ready()
+				<-c.nodes[1].Host.Ready()
 			}
 			c.apply(g, put("k", strings.Repeat("v", 32<<10), 0))
 		}
 
 		c.lead(g, 1)
 		c.setBucketUp(true)
-		c.wait(2 * shipInterval)
-		c.expect("a", Moment{Revision: first.revision}, first)
+		c.wait(2 * contents.ShipInterval)
+		c.expect("a", contents.Moment{Revision: first.revision}, first)
 	})
-}
-
-func TestListedEndOfAReplacedKeyspaceCanBeRestored(t *testing.T) {
-	replaced := &History{[]piece{
-		{Kind: records.KindBase, Group: 2, To: 1, First: 100, Last: 100},
-		{Kind: records.KindChanges, Group: 2, From: 1, To: 5, First: 200, Last: 510},
-	}}
-	histories := []*History{
-		replaced,
-		{[]piece{{Kind: records.KindBase, Group: 3, To: 1, First: 500, Last: 900}}},
-	}
-	c, err := chooseChain(histories, Moment{Time: replaced.spans()[0].To})
-	if err != nil || c.base.Group != 2 {
-		t.Errorf("the listed end leads to group %d: %v", c.base.Group, err)
-	}
-
-	for _, at := range []int64{509, 511} {
-		c, err := chooseChain(histories, Moment{Time: time.UnixMilli(at)})
-		if !errors.Is(err, ErrNoMoment) {
-			t.Fatalf("at %d, group %d stands in for its successor: %v", at, c.base.Group, err)
-		}
-		if !strings.Contains(err.Error(), "--group 2 --as NEW") {
-			t.Errorf("at %d, the refusal does not offer the earlier keyspace: %v", at, err)
-		}
-	}
 }

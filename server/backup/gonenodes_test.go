@@ -19,7 +19,11 @@ import (
 	"flotilla/internal/inside"
 	"flotilla/internal/testutil/sparse"
 	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/local"
 	"flotilla/server/backup/internal/records"
+	"flotilla/server/backup/internal/ship"
+	"flotilla/server/backup/internal/timeline"
 )
 
 // giveUpRunning recovers node 1 and all its groups without nodes 2 and 3, which go on as a cluster
@@ -28,9 +32,9 @@ func (c *cluster) giveUpRunning() (flotilla.GroupID, *cluster) {
 	c.t.Helper()
 	g := c.createBackedUp("a")
 	c.writeAndExpect(g, "shared")
-	c.wait(2 * shipInterval)
+	c.wait(2 * contents.ShipInterval)
 	lost := *c
-	lost.nodes = map[flotilla.NodeID]*Shipper{2: c.nodes[2], 3: c.nodes[3]}
+	lost.nodes = map[flotilla.NodeID]*ship.Shipper{2: c.nodes[2], 3: c.nodes[3]}
 	for id := range lost.nodes {
 		delete(c.nodes, id)
 		c.net.Cut(c.addrs[1], c.addrs[id])
@@ -39,26 +43,26 @@ func (c *cluster) giveUpRunning() (flotilla.GroupID, *cluster) {
 	for _, s := range lost.nodes {
 		ignoreHeartbeat(s)
 	}
-	c.wait(heartbeatLapse + shipInterval)
+	c.wait(contents.HeartbeatLapse + contents.ShipInterval)
 
-	_, err := recovery.Run(c.t.Context(), c.nodes[1].host, ops.LostNodes{Nodes: []flotilla.NodeID{2, 3}})
+	_, err := recovery.Run(c.t.Context(), c.nodes[1].Host, ops.LostNodes{Nodes: []flotilla.NodeID{2, 3}})
 	check(c.t, err)
-	_, err = groupsAt(c.nodes[1].host).Recover(c.t.Context(), ops.LostGroups{Groups: []flotilla.GroupID{1, g}})
+	_, err = groupsAt(c.nodes[1].Host).Recover(c.t.Context(), ops.LostGroups{Groups: []flotilla.GroupID{1, g}})
 	check(c.t, err)
-	c.wait(4 * shipInterval)
+	c.wait(4 * contents.ShipInterval)
 	return g, &lost
 }
 
 // ignoreMarkers keeps the nodes from looking for markers, as if their uploads were under way.
 func (c *cluster) ignoreMarkers() {
 	for _, s := range c.nodes {
-		s.gate.turn <- struct{}{}
+		s.Gate.Turn <- struct{}{}
 		// A node that has not uploaded anything yet would list the markers once.
-		view := s.host.View()
-		s.gate.location = backupLocationOf(view.Backup())
-		s.gate.members = membersOf(view)
-		s.gate.checkedAt = time.Now().Add(time.Hour)
-		<-s.gate.turn
+		view := s.Host.View()
+		s.Gate.Location = local.BackupLocationOf(view.Backup())
+		s.Gate.Members = timeline.MembersOf(view)
+		s.Gate.CheckedAt = time.Now().Add(time.Hour)
+		<-s.Gate.Turn
 	}
 }
 
@@ -66,16 +70,16 @@ func (c *cluster) ignoreMarkers() {
 // looks for their uploads again. The sorting deletes the catalog's intent.
 func (c *cluster) sortBeforeNextSearch(save func()) {
 	c.t.Helper()
-	gone := c.nodes[1].gone
-	markers := gone.marked.Load()
+	gone := c.nodes[1].Gone
+	markers := gone.Marked.Load()
 	// Old markers make the pause between two searches as long as it gets.
 	aged := *markers
-	aged.readAt = time.Now().Add(-goneWatchShare * markerCheckInterval)
-	gone.marked.Store(&aged)
-	defer gone.marked.Store(markers)
+	aged.ReadAt = time.Now().Add(-timeline.GoneWatchShare * local.MarkerCheckInterval)
+	gone.Marked.Store(&aged)
+	defer gone.Marked.Store(markers)
 
 	save()
-	c.wait(3 * shipInterval)
+	c.wait(3 * contents.ShipInterval)
 	c.sort()
 	if intents := c.files("intents/*"); len(intents) > 0 {
 		c.t.Fatalf("the sorting has left the intents %q", intents)
@@ -91,13 +95,13 @@ func TestGoneNodesChangeNothing(t *testing.T) {
 
 		lost.apply(g, put("k", "lost", 0))
 		lost.create("b")
-		lost.wait(2 * shipInterval)
+		lost.wait(2 * contents.ShipInterval)
 		s := lost.leader(g)
 		for _, task := range []func() error{
-			func() error { return s.maintenance.runMaintenanceWork(s.host.View().Backup(), s.sorter.sortPacks) },
-			func() error { return s.gate.runWork(workAuditing, s.host.View().Backup(), s.auditor.audit) },
+			func() error { return s.Maintenance.RunMaintenanceWork(s.Host.View().Backup(), s.Sorter.SortPacks) },
+			func() error { return s.Gate.RunWork(local.WorkAuditing, s.Host.View().Backup(), s.Auditor.Audit) },
 		} {
-			if err := task(); !errors.Is(err, errShutOut) {
+			if err := task(); !errors.Is(err, timeline.ErrShutOut) {
 				t.Errorf("a task of a lost coordinator ends with %v", err)
 			}
 		}
@@ -118,9 +122,9 @@ func TestGoneMarkerStopsOnlyItsNode(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		c.createBackedUp("a")
 		to := c.openTarget()
-		check(t, to.bucket.Put(t.Context(), records.GoneMarker{Node: 12}.Key(to.timelineID), strings.NewReader("")))
-		for node, want := range map[flotilla.NodeID]error{1: nil, 12: errShutOut} {
-			if err := checkNotShutOut(t.Context(), to, c.nodes[1].host.View(), node); !errors.Is(err, want) {
+		check(t, to.Bucket.Put(t.Context(), records.GoneMarker{Node: 12}.Key(to.TimelineID), strings.NewReader("")))
+		for node, want := range map[flotilla.NodeID]error{1: nil, 12: timeline.ErrShutOut} {
+			if err := timeline.CheckNotShutOut(t.Context(), to, c.nodes[1].Host.View(), node); !errors.Is(err, want) {
 				t.Errorf("node %d gets %v", node, err)
 			}
 		}
@@ -130,7 +134,7 @@ func TestGoneMarkerStopsOnlyItsNode(t *testing.T) {
 func TestClusterLeavesAFolderThatGoneNodesWriteTo(t *testing.T) {
 	changeCatalog := func(lost *cluster) {
 		for i := range 20 {
-			check(lost.t, inside.Admin(lost.nodes[2].host).SetKeyspaceOpen(lost.t.Context(), "a", i%2 == 1))
+			check(lost.t, inside.Admin(lost.nodes[2].Host).SetKeyspaceOpen(lost.t.Context(), "a", i%2 == 1))
 		}
 	}
 	for name, write := range map[string]func(c, lost *cluster, g flotilla.GroupID){
@@ -146,11 +150,11 @@ func TestClusterLeavesAFolderThatGoneNodesWriteTo(t *testing.T) {
 				defer lost.killAll()
 				lost.ignoreMarkers()
 				write(c, lost, g)
-				c.wait(5 * shipInterval)
+				c.wait(5 * contents.ShipInterval)
 
 				c.source.Timeline = c.timelines(2)[1].ID
 				// The new timeline gets the group of kv only once that has a leader again.
-				err := recoverInPlace(t.Context(), groupsAt(c.nodes[1].host), 1)
+				err := recoverInPlace(t.Context(), groupsAt(c.nodes[1].Host), 1)
 				check(t, err)
 				c.writeAndExpect(g, "recovered")
 				// The lost nodes have acknowledged what they have uploaded.
@@ -165,8 +169,8 @@ func TestClusterLeavesAFolderThatGoneNodesWriteTo(t *testing.T) {
 // growCatalogLog adds empty entries to group 0, as each export does, until it has the index to.
 func (c *cluster) growCatalogLog(to wire.Index) {
 	s := c.leader(wire.MetadataGroup)
-	for meta, _ := s.host.Replica(wire.MetadataGroup); meta.Applied < to; {
-		header, err := s.host.Group(wire.MetadataGroup).Export(c.t.Context(), io.Discard)
+	for meta, _ := s.Host.Replica(wire.MetadataGroup); meta.Applied < to; {
+		header, err := s.Host.Group(wire.MetadataGroup).Export(c.t.Context(), io.Discard)
 		check(c.t, err)
 		meta.Applied = header.Index
 	}
@@ -194,34 +198,34 @@ func TestCatalogOfGoneNodesDoesNotStayTheNewest(t *testing.T) {
 				defer lost.killAll()
 				lost.ignoreMarkers()
 				s, ctx := c.nodes[1], t.Context()
-				saved, _, _ := s.positions.position(wire.MetadataGroup)
+				saved, _, _ := s.Positions.Position(wire.MetadataGroup)
 				for i := range at.commands {
-					check(t, inside.Admin(s.host).SetKeyspaceOpen(ctx, "a", i%2 == 0))
+					check(t, inside.Admin(s.Host).SetKeyspaceOpen(ctx, "a", i%2 == 0))
 				}
 				c.growCatalogLog(saved.Index + 10)
 				lost.growCatalogLog(saved.Index + at.lost - 1)
-				save := func() { check(t, inside.Admin(lost.nodes[2].host).SetKeyspaceOpen(ctx, "a", true)) }
+				save := func() { check(t, inside.Admin(lost.nodes[2].Host).SetKeyspaceOpen(ctx, "a", true)) }
 				if at.sorted {
 					c.sortBeforeNextSearch(save)
 				} else {
 					save()
 				}
-				c.wait(6 * shipInterval)
+				c.wait(6 * contents.ShipInterval)
 
 				r := c.reader()
-				catalogs, err := r.findSnapshots(ctx, wire.MetadataGroup, wholeHistory)
+				catalogs, err := r.FindSnapshots(ctx, wire.MetadataGroup, contents.WholeHistory)
 				check(t, err)
-				if !slices.ContainsFunc(catalogs, func(p piece) bool { return p.To == saved.Index+at.lost }) {
+				if !slices.ContainsFunc(catalogs, func(p contents.Piece) bool { return p.To == saved.Index+at.lost }) {
 					t.Fatalf("the lost nodes have saved nothing: %+v", catalogs)
 				}
-				newest, _, err := r.lastCatalog(ctx, catalogs)
+				newest, _, err := r.LastCatalog(ctx, catalogs)
 				check(t, err)
 				if len(newest.Recovery().Gone) == 0 {
-					t.Errorf("the newest catalog, at index %d, is that of the lost nodes", newest.state.Index)
+					t.Errorf("the newest catalog, at index %d, is that of the lost nodes", newest.State.Index)
 				}
 
-				c.wait(6 * shipInterval)
-				later, err := c.reader().findSnapshots(ctx, wire.MetadataGroup, wholeHistory)
+				c.wait(6 * contents.ShipInterval)
+				later, err := c.reader().FindSnapshots(ctx, wire.MetadataGroup, contents.WholeHistory)
 				check(t, err)
 				if len(later) != len(catalogs) {
 					t.Errorf("the survivors keep saving: %d catalogs after %d", len(later), len(catalogs))
@@ -253,18 +257,18 @@ func TestCloneThatRunsBesideItsOriginalIsNotTheLatest(t *testing.T) {
 			c.wait(time.Second)
 		}
 		c.timelines(2)
-		latest := Source{Location: c.source.Location, Timeline: LatestTimeline}
-		r, err := Open(t.Context(), latest)
+		latest := contents.Source{Location: c.source.Location, Timeline: contents.LatestTimeline}
+		r, err := contents.Open(t.Context(), latest)
 		check(t, err) // So far this looks like a revert of the disks.
 		r.Close()
 
 		c.apply(g, put("k", "beside the clone", 0))
-		c.wait(shipInterval)
-		if _, err := Open(t.Context(), latest); !errors.Is(err, ErrNoMoment) {
+		c.wait(contents.ShipInterval)
+		if _, err := contents.Open(t.Context(), latest); !errors.Is(err, contents.ErrNoMoment) {
 			t.Errorf("the choice of the latest life ends with %v", err)
 		}
 		c.sort()
-		if _, err := Open(t.Context(), latest); !errors.Is(err, ErrNoMoment) {
+		if _, err := contents.Open(t.Context(), latest); !errors.Is(err, contents.ErrNoMoment) {
 			t.Errorf("after a sorting, the choice of the latest life ends with %v", err)
 		}
 	})
@@ -276,11 +280,11 @@ func TestStatusShowsThatACloneWasRecovered(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")
 		to := c.openTarget()
-		check(t, to.bucket.Put(t.Context(), records.ReconciledKey(to.timelineID, wire.MaxNumber), strings.NewReader("")))
-		c.wait(shutOutListingLasts)
+		check(t, to.Bucket.Put(t.Context(), records.ReconciledKey(to.TimelineID, wire.MaxNumber), strings.NewReader("")))
+		c.wait(timeline.ShutOutListingLasts)
 		packs := c.files("packs/*")
 		c.apply(g, put("k", "v", 0))
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		if !slices.Contains(c.findings(), "backup_failing") || !slices.Equal(packs, c.files("packs/*")) {
 			t.Errorf("the findings are %v, and the packs have gone from %q to %q", c.findings(), packs, c.files("packs/*"))
 		}

@@ -21,7 +21,11 @@ import (
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/pki"
 	"flotilla/quictransport/quictest"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/progress"
 	"flotilla/server/backup/internal/records"
+	"flotilla/server/backup/internal/ship"
+	"flotilla/server/backup/internal/timeline"
 )
 
 // startNode starts a complete node. The package that assembles one imports this package, so only
@@ -48,9 +52,9 @@ type cluster struct {
 	ca     *pki.Authority
 	dir    string
 	addrs  map[flotilla.NodeID]string
-	nodes  map[flotilla.NodeID]*Shipper
+	nodes  map[flotilla.NodeID]*ship.Shipper
 	kills  map[flotilla.NodeID]func() error
-	source Source
+	source contents.Source
 	// change, if set, edits a node's configuration.
 	change func(*flotilla.Config)
 	// top, unless 0, is the highest upgrade level that the nodes know.
@@ -73,11 +77,11 @@ func newCluster(t *testing.T, nodes int) *cluster {
 		ca:    ca,
 		dir:   t.TempDir(),
 		addrs: map[flotilla.NodeID]string{},
-		nodes: map[flotilla.NodeID]*Shipper{},
+		nodes: map[flotilla.NodeID]*ship.Shipper{},
 		kills: map[flotilla.NodeID]func() error{},
 	}
 	t.Cleanup(c.net.Close)
-	c.source = Source{URL: filepath.Join(c.dir, "bucket"), TempDir: c.dir}
+	c.source = contents.Source{URL: filepath.Join(c.dir, "bucket"), TempDir: c.dir}
 	for id := flotilla.NodeID(nodes); id > 0; id-- {
 		c.addrs[id] = fmt.Sprintf("127.0.10.%d:7400", id)
 	}
@@ -112,9 +116,9 @@ func simulateAt(t *testing.T, top level.Level, nodes int, f func(*testing.T, *cl
 
 // raiseTo takes the cluster to an upgrade level.
 func (c *cluster) raiseTo(to level.Level) {
-	c.retry(func(ctx context.Context, s *Shipper) error {
-		_, err := s.host.Group(0).Propose(ctx, catalog.RaiseLevel{To: to}.Append(nil))
-		if reached := s.host.View().Level(); err == nil && reached != to {
+	c.retry(func(ctx context.Context, s *ship.Shipper) error {
+		_, err := s.Host.Group(0).Propose(ctx, catalog.RaiseLevel{To: to}.Append(nil))
+		if reached := s.Host.View().Level(); err == nil && reached != to {
 			err = fmt.Errorf("the cluster is at level %d", reached)
 		}
 		return err
@@ -154,9 +158,9 @@ func (c *cluster) start(id flotilla.NodeID) {
 	}
 	s, kill, err := startNode(testprobe.With(c.t.Context(), c.probe), cfg)
 	check(c.t, err)
-	c.nodes[id], c.kills[id] = s, kill
+	c.nodes[id], c.kills[id] = &s.jobs, kill
 	for _, token := range c.lastBeats {
-		s.heartbeats.remember(token)
+		s.jobs.Heartbeats.Remember(token)
 	}
 }
 
@@ -165,7 +169,7 @@ func (c *cluster) startAll() {
 		c.start(id)
 	}
 	for _, s := range c.nodes {
-		<-s.host.Ready()
+		<-s.Host.Ready()
 	}
 	if c.top != 0 {
 		c.raiseTo(c.top)
@@ -177,10 +181,10 @@ func (c *cluster) startAll() {
 func (c *cluster) kill(id flotilla.NodeID) {
 	s := c.nodes[id]
 	c.crash(id)
-	s.heartbeats.mu.Lock()
-	defer s.heartbeats.mu.Unlock()
-	if n := len(s.heartbeats.own); n > 0 {
-		c.lastBeats = append(c.lastBeats, s.heartbeats.own[max(n-2, 0):]...)
+	s.Heartbeats.Mu.Lock()
+	defer s.Heartbeats.Mu.Unlock()
+	if n := len(s.Heartbeats.Own); n > 0 {
+		c.lastBeats = append(c.lastBeats, s.Heartbeats.Own[max(n-2, 0):]...)
 	}
 }
 
@@ -196,17 +200,17 @@ func (c *cluster) killAll() {
 }
 
 // ignoreHeartbeat makes the node behave as one of version 0.9, which neither sends nor reads it.
-func ignoreHeartbeat(s *Shipper) {
-	t, _ := s.open(s.host.View().Backup())
-	defer t.close()
-	s.heartbeats.watch(heartbeatNameOf(t)).turn <- struct{}{}
-	s.heartbeats.update(heartbeatNameOf(t), func(seen *sighting) {
-		*seen = sighting{wasRead: true, lookedAt: time.Now().Add(24 * time.Hour)}
+func ignoreHeartbeat(s *ship.Shipper) {
+	t, _ := s.Open(s.Host.View().Backup())
+	defer t.Close()
+	s.Heartbeats.Watch(timeline.HeartbeatNameOf(t)).Turn <- struct{}{}
+	s.Heartbeats.Update(timeline.HeartbeatNameOf(t), func(seen *contents.Sighting) {
+		*seen = contents.Sighting{WasRead: true, LookedAt: time.Now().Add(24 * time.Hour)}
 	})
 }
 
 // retry tries the running nodes until try succeeds.
-func (c *cluster) retry(try func(context.Context, *Shipper) error) {
+func (c *cluster) retry(try func(context.Context, *ship.Shipper) error) {
 	c.t.Helper()
 	var err error
 	for began := time.Now(); time.Since(began) < 2*time.Minute; c.wait(100 * time.Millisecond) {
@@ -224,11 +228,11 @@ func (c *cluster) retry(try func(context.Context, *Shipper) error) {
 
 func (c *cluster) create(name string) (id flotilla.GroupID) {
 	c.t.Helper()
-	c.retry(func(ctx context.Context, s *Shipper) (err error) {
-		id, err = s.host.Admin().CreateKeyspace(ctx, name)
+	c.retry(func(ctx context.Context, s *ship.Shipper) (err error) {
+		id, err = s.Host.Admin().CreateKeyspace(ctx, name)
 		if errors.Is(err, flotilla.ErrNameReserved) {
-			testenv.NoError(c.t, s.host.Admin().ReuseKeyspaceName(ctx, name, flotilla.ReuseOptions{KeepCertificates: true}))
-			id, err = s.host.Admin().CreateKeyspace(ctx, name)
+			testenv.NoError(c.t, s.Host.Admin().ReuseKeyspaceName(ctx, name, flotilla.ReuseOptions{KeepCertificates: true}))
+			id, err = s.Host.Admin().CreateKeyspace(ctx, name)
 		}
 		return err
 	})
@@ -239,8 +243,8 @@ func (c *cluster) create(name string) (id flotilla.GroupID) {
 func (c *cluster) configure(b catalog.Backup) {
 	c.t.Helper()
 	b.To = c.source.URL
-	c.retry(func(ctx context.Context, s *Shipper) error { return s.configurer.Configure(ctx, b) })
-	c.wait(2*shipInterval + time.Second)
+	c.retry(func(ctx context.Context, s *ship.Shipper) error { return s.Configurer.Configure(ctx, b) })
+	c.wait(2*contents.ShipInterval + time.Second)
 }
 
 // createBackedUp creates a keyspace, and then turns the backup on with its default settings.
@@ -252,11 +256,11 @@ func (c *cluster) createBackedUp(name string) flotilla.GroupID {
 }
 
 // leader returns the node that leads a group, once that can serve it.
-func (c *cluster) leader(g flotilla.GroupID) (leader *Shipper) {
+func (c *cluster) leader(g flotilla.GroupID) (leader *ship.Shipper) {
 	c.t.Helper()
-	c.retry(func(ctx context.Context, s *Shipper) error {
-		_, err := s.host.Group(g).Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil))
-		if r, _ := s.host.Replica(g); err == nil && r.Leader != s.host.NodeID() {
+	c.retry(func(ctx context.Context, s *ship.Shipper) error {
+		_, err := s.Host.Group(g).Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil))
+		if r, _ := s.Host.Replica(g); err == nil && r.Leader != s.Host.NodeID() {
 			err = errors.New("no leader")
 		}
 		leader = s
@@ -276,25 +280,25 @@ type recordedState struct {
 // later time.
 func (c *cluster) apply(g flotilla.GroupID, command []byte) (m recordedState) {
 	c.t.Helper()
-	c.retry(func(ctx context.Context, _ *Shipper) error {
+	c.retry(func(ctx context.Context, _ *ship.Shipper) error {
 		s := c.leader(g)
-		_, err := s.keyspaces.Propose(ctx, s.host.Group(g), command)
+		_, err := s.Keyspaces.Propose(ctx, s.Host.Group(g), command)
 		return err
 	})
-	c.retry(func(ctx context.Context, _ *Shipper) error {
+	c.retry(func(ctx context.Context, _ *ship.Shipper) error {
 		// asked again: if the leader has changed, the first node has forwarded the command, and may
 		// not have applied it yet
 		s := c.leader(g)
-		h, err := s.keyspaces.Lifecycle().HashGroup(ctx, g)
+		h, err := s.Keyspaces.Lifecycle().HashGroup(ctx, g)
 		m.sum = h.Sum
 		if err == nil {
-			_, m.revision = s.keyspaces.Store().Lookup(g).Latest()
+			_, m.revision = s.Keyspaces.Store().Lookup(g).Latest()
 		}
 		return err
 	})
 	c.wait(time.Second)
 	m.time = time.Now()
-	c.wait(2 * appliedPointMillis * time.Millisecond)
+	c.wait(2 * progress.AppliedPointMillis * time.Millisecond)
 	return m
 }
 
@@ -302,7 +306,7 @@ func (c *cluster) apply(g flotilla.GroupID, command []byte) (m recordedState) {
 func (c *cluster) putAndShip(g flotilla.GroupID, value string) recordedState {
 	c.t.Helper()
 	state := c.apply(g, put("k", value, 0))
-	c.wait(shipInterval)
+	c.wait(contents.ShipInterval)
 	return state
 }
 
@@ -324,32 +328,32 @@ func (c *cluster) setBucketUp(up bool) {
 	}
 }
 
-func (c *cluster) reader() *Reader {
+func (c *cluster) reader() *contents.Reader {
 	c.t.Helper()
-	r, err := Open(c.t.Context(), c.source)
+	r, err := contents.Open(c.t.Context(), c.source)
 	check(c.t, err)
 	c.t.Cleanup(r.Close)
 	return r
 }
 
 // restored returns the state of a keyspace at m, as the backup has it.
-func (c *cluster) restored(name string, m Moment) (recordedState, error) {
+func (c *cluster) restored(name string, m contents.Moment) (recordedState, error) {
 	s, err := c.reader().Restore(c.t.Context(), name, m)
 	if err != nil {
 		return recordedState{}, err
 	}
 	defer s.Close()
 	// A deletion ends with a seal and a retirement, which every restore drops.
-	unseal := flotilla.Command{Index: s.index + 1, Term: s.term, Data: mvccwire.Unseal(mvccwire.NoSuccessor)}
-	unretire := flotilla.Command{Index: s.index + 2, Term: s.term, Data: mvccwire.Retire(false)}
-	if _, err := s.machine.Apply([]flotilla.Command{unseal, unretire}); err != nil {
+	unseal := flotilla.Command{Index: s.Index + 1, Term: s.Term, Data: mvccwire.Unseal(mvccwire.NoSuccessor)}
+	unretire := flotilla.Command{Index: s.Index + 2, Term: s.Term, Data: mvccwire.Retire(false)}
+	if _, err := s.Machine.Apply([]flotilla.Command{unseal, unretire}); err != nil {
 		return recordedState{}, err
 	}
-	sum, err := s.sum()
+	sum, err := s.Sum()
 	return recordedState{s.Time, s.Revision, sum}, err
 }
 
-func (c *cluster) expect(name string, m Moment, want recordedState) {
+func (c *cluster) expect(name string, m contents.Moment, want recordedState) {
 	c.t.Helper()
 	if got, err := c.restored(name, m); err != nil || got.sum != want.sum {
 		c.t.Errorf("%s at %+v: revision %d with hash %.4x, %v; want revision %d with hash %.4x",
@@ -360,7 +364,7 @@ func (c *cluster) expect(name string, m Moment, want recordedState) {
 // verify verifies the backup, and returns how many bases were compared, and what is not intact.
 func (c *cluster) verify() (compared int, faults error) {
 	c.t.Helper()
-	check(c.t, c.reader().Verify(c.t.Context(), "", nil, func(v Verdict) {
+	check(c.t, c.reader().Verify(c.t.Context(), "", nil, func(v contents.Verdict) {
 		faults, compared = errors.Join(faults, v.Err), compared+v.Compared
 	}))
 	return compared, faults
@@ -369,12 +373,12 @@ func (c *cluster) verify() (compared int, faults error) {
 // sort has a node sort the packs now.
 func (c *cluster) sort() {
 	c.t.Helper()
-	c.retry(func(ctx context.Context, s *Shipper) error {
-		t, err := s.open(s.host.View().Backup())
+	c.retry(func(ctx context.Context, s *ship.Shipper) error {
+		t, err := s.Open(s.Host.View().Backup())
 		if err != nil {
 			return err
 		}
-		return s.sorter.sortPacks(ctx, t)
+		return s.Sorter.SortPacks(ctx, t)
 	})
 }
 
@@ -388,14 +392,14 @@ func (c *cluster) files(pattern string) []string {
 
 func (c *cluster) requests() (n int64) {
 	for _, s := range c.nodes {
-		n += s.requests.Load()
+		n += s.Requests.Load()
 	}
 	return n
 }
 
 func (c *cluster) findings() (codes []string) {
 	for _, s := range c.nodes {
-		for _, f := range s.reporter.Findings() {
+		for _, f := range s.Reporter.Findings() {
 			codes = append(codes, f.Code)
 		}
 	}
@@ -403,20 +407,20 @@ func (c *cluster) findings() (codes []string) {
 }
 
 // historiesNamed returns the whole history of each group that has had a name, oldest first.
-func historiesNamed(ctx context.Context, r *Reader, name string) ([]*History, error) {
-	a, err := r.readAccount(ctx, question{names: []string{name}, need: wholeHistory})
+func historiesNamed(ctx context.Context, r *contents.Reader, name string) ([]*contents.History, error) {
+	a, err := r.ReadAccount(ctx, contents.Question{Names: []string{name}, Need: contents.WholeHistory})
 	if err != nil {
 		return nil, err
 	}
-	return a.histories, nil
+	return a.Histories, nil
 }
 
 // newestSnapshots returns the newest snapshot of each group, from a listing.
-func newestSnapshots(ctx context.Context, r *Reader) (map[flotilla.GroupID]piece, error) {
-	newest := map[flotilla.GroupID]piece{}
-	folder := records.GroupsFolder(r.timelineID)
-	return newest, eachHistory(ctx, r.bucket, r.timelineID, folder, func(history *History) error {
-		newest[history.id().Group] = lastPiece(history.ofKind(records.KindSnapshot))
+func newestSnapshots(ctx context.Context, r *contents.Reader) (map[flotilla.GroupID]contents.Piece, error) {
+	newest := map[flotilla.GroupID]contents.Piece{}
+	folder := records.GroupsFolder(r.TimelineID)
+	return newest, contents.EachHistory(ctx, r.Bucket, r.TimelineID, folder, func(history *contents.History) error {
+		newest[history.ID().Group] = contents.LastPiece(history.OfKind(records.KindSnapshot))
 		return nil
 	})
 }

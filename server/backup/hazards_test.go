@@ -19,6 +19,9 @@ import (
 	"flotilla/internal/testutil/agetest"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/local"
+	"flotilla/server/backup/internal/ship"
 	"flotilla/server/keyspaces"
 )
 
@@ -37,26 +40,26 @@ func (b refusingPacks) Put(ctx context.Context, key string, content io.Reader) e
 func TestStoredBaseDoesNotMarkItsPackAsShipped(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g, s := c.create("a"), c.nodes[1]
-		c.apply(g, put("large", strings.Repeat("x", 2*maxPackedBase), 0))
+		c.apply(g, put("large", strings.Repeat("x", 2*ship.MaxPackedBase), 0))
 		c.configure(catalog.Backup{KeepSeconds: 400})
 		c.wait(101 * time.Second)
 		c.setBucketUp(false)
-		s.uploadJobs.mu.Lock()
-		s.uploadJobs.running[g] = true // no round of the node begins the base
-		s.uploadJobs.mu.Unlock()
+		s.UploadJobs.Mu.Lock()
+		s.UploadJobs.Running[g] = true // no round of the node begins the base
+		s.UploadJobs.Mu.Unlock()
 		first := c.apply(g, put("k", "1", 0))
 		last := c.apply(g, put("k", "2", 0))
-		s.uploadJobs.mu.Lock()
-		delete(s.uploadJobs.running, g)
-		s.uploadJobs.mu.Unlock()
+		s.UploadJobs.Mu.Lock()
+		delete(s.UploadJobs.Running, g)
+		s.UploadJobs.Mu.Unlock()
 		c.setBucketUp(true)
-		to, err := s.open(s.host.View().Backup())
+		to, err := s.Open(s.Host.View().Backup())
 		check(t, err)
-		to.bucket = refusingPacks{to.bucket}
-		s.packer.shipPack(t.Context(), to, s.host.View())
-		c.wait(3 * shipInterval)
-		c.expect("a", Moment{Revision: first.revision}, first)
-		c.expect("a", Moment{}, last)
+		to.Bucket = refusingPacks{to.Bucket}
+		s.Packer.ShipPack(t.Context(), to, s.Host.View())
+		c.wait(3 * contents.ShipInterval)
+		c.expect("a", contents.Moment{Revision: first.revision}, first)
+		c.expect("a", contents.Moment{}, last)
 	})
 }
 
@@ -68,28 +71,28 @@ func TestLostMomentIsNotThatOfAnEarlierKeyspace(t *testing.T) {
 			old := c.create("a")
 			c.configure(catalog.Backup{KeepSeconds: 60})
 			before := c.apply(old, put("k", "old", 0))
-			c.wait(shipInterval)
-			state, err := c.reader().Restore(t.Context(), "a", Moment{})
+			c.wait(contents.ShipInterval)
+			state, err := c.reader().Restore(t.Context(), "a", contents.Moment{})
 			check(t, err)
 			defer state.Close()
 
 			var saved strings.Builder
 			_, err = state.WriteTo(&saved)
 			check(t, err)
-			g, _, err := admintest.Of(c.nodes[1].host).Lifecycle.Replace(t.Context(), keyspaces.Replacement{
+			g, _, err := admintest.Of(c.nodes[1].Host).Lifecycle.Replace(t.Context(), keyspaces.Replacement{
 				Name:    "a",
 				State:   strings.NewReader(saved.String()),
 				Confirm: func(context.Context, wire.GroupID, wire.GroupID) error { return nil },
 			})
 			check(t, err)
-			c.wait(2 * shipInterval)
+			c.wait(2 * contents.ShipInterval)
 			lost := c.apply(g.Group, put("k", "new", 0))
 			for i := 0; i < 12 && how == "expired"; i++ {
 				c.apply(g.Group, put("k", "later", 0))
 				c.wait(9 * time.Second)
 			}
 
-			c.wait(shipInterval)
+			c.wait(contents.ShipInterval)
 			c.sort()
 			c.killAll()
 			for _, file := range c.files("keyspaces/a/*/base-*") {
@@ -98,10 +101,10 @@ func TestLostMomentIsNotThatOfAnEarlierKeyspace(t *testing.T) {
 				}
 			}
 
-			if got, err := c.restored("a", Moment{Time: lost.time}); !errors.Is(err, ErrNoMoment) {
+			if got, err := c.restored("a", contents.Moment{Time: lost.time}); !errors.Is(err, contents.ErrNoMoment) {
 				t.Errorf("%s: got revision %d for %d, %v", how, got.revision, lost.revision, err)
 			}
-			c.expect("a", Moment{Time: before.time}, before)
+			c.expect("a", contents.Moment{Time: before.time}, before)
 		})
 	}
 }
@@ -119,10 +122,10 @@ func TestNewKeyIsEnough(t *testing.T) {
 			check(t, os.WriteFile(c.source.IdentityFiles[0], []byte(key.String()), 0o600))
 			c.configure(catalog.Backup{Recipients: []string{key.Recipient().String()}})
 			last = c.apply(g, put("k", value, 0))
-			c.wait(shipInterval)
+			c.wait(contents.ShipInterval)
 		}
 		c.sort()
-		c.expect("a", Moment{}, last)
+		c.expect("a", contents.Moment{}, last)
 	})
 }
 
@@ -132,7 +135,7 @@ func TestClusterRestoreHasKeyspacesThatItsCatalogLacks(t *testing.T) {
 		c.configure(catalog.Backup{})
 		early := c.files("groups/0/*")
 		c.create("late")
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		c.killAll()
 		for _, file := range c.files("groups/0/*") {
 			if !slices.Contains(early, file) {
@@ -154,7 +157,7 @@ func TestKeyspaceWithoutABaseSpoilsNoEarlierMoment(t *testing.T) {
 		moment, packs := time.Now(), c.files("packs/*")
 		c.wait(time.Second)
 		c.create("late")
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		c.killAll()
 		for _, file := range c.files("packs/*") {
 			if !slices.Contains(packs, file) {
@@ -174,12 +177,12 @@ func TestSortingKeepsAPackWithADamagedSection(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		m := c.apply(c.create("a"), put("k", "1", 0))
 		c.configure(catalog.Backup{})
-		to, err := c.nodes[1].open(c.nodes[1].host.View().Backup())
+		to, err := c.nodes[1].Open(c.nodes[1].Host.View().Backup())
 		check(t, err)
-		to.bucket = flipping{to.bucket}
-		_ = c.nodes[1].sorter.sortPacks(t.Context(), to)
+		to.Bucket = flipping{to.Bucket}
+		_ = c.nodes[1].Sorter.SortPacks(t.Context(), to)
 		c.sort()
-		c.expect("a", Moment{}, m)
+		c.expect("a", contents.Moment{}, m)
 	})
 }
 
@@ -187,7 +190,7 @@ func TestSortingKeepsAPackWithADamagedSection(t *testing.T) {
 type flipping struct{ bucket.Bucket }
 
 func (b flipping) Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, error) {
-	content, err := Fetch(ctx, b.Bucket, key, offset, length)
+	content, err := contents.Fetch(ctx, b.Bucket, key, offset, length)
 	if err != nil {
 		return nil, err
 	}
@@ -203,9 +206,9 @@ func TestLeaderWithoutABacklogShips(t *testing.T) {
 		c.wait(time.Minute) // the catalog stops changing
 		c.setBucketUp(false)
 		m := c.apply(g, put("k", "1", 0))
-		c.leader(g).positions.markIdle(g, wire.MaxNumber)
+		c.leader(g).Positions.MarkIdle(g, wire.MaxNumber)
 		c.setBucketUp(true)
-		c.wait(followerCheckAfter + 3*shipInterval)
-		c.expect("a", Moment{}, m)
+		c.wait(local.FollowerCheckAfter + 3*contents.ShipInterval)
+		c.expect("a", contents.Moment{}, m)
 	})
 }

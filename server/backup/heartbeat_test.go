@@ -15,6 +15,9 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/testutil/sparse"
 	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/local"
+	"flotilla/server/backup/internal/timeline"
 )
 
 // cloneDisks returns a cluster on copies of the nodes' disks, which has a network of its own and
@@ -80,27 +83,27 @@ func TestCloneStaysOutOfTheBackup(t *testing.T) {
 		c.keepsBucket("a clone", func() {
 			clone.startAll()
 			lab = clone.apply(g, put("k", "lab", 0))
-			c.wait(2 * heartbeatLapse)
+			c.wait(2 * contents.HeartbeatLapse)
 			clone.expectFailing()
 			c.expectFindings("at the original")
 			anew := catalog.Backup{To: c.source.URL, Series: 1}
-			if err := clone.nodes[1].configurer.Configure(t.Context(), anew); wire.CodeOf(err) != wire.CodeConflict {
+			if err := clone.nodes[1].Configurer.Configure(t.Context(), anew); wire.CodeOf(err) != wire.CodeConflict {
 				t.Errorf("beside its original, configuring the clone ends with %v", err)
 			}
 		})
 		c.keepsBucket("a clone that restarts after the end of its original", func() {
 			c.crash(1)
-			c.wait(2 * heartbeatLapse)
+			c.wait(2 * contents.HeartbeatLapse)
 			clone.crash(1)
 			clone.startAll()
-			c.wait(2 * heartbeatLapse)
+			c.wait(2 * contents.HeartbeatLapse)
 			clone.expectFailing()
 		})
-		c.expect("a", Moment{}, original)
+		c.expect("a", contents.Moment{}, original)
 
-		check(t, clone.nodes[1].configurer.Configure(t.Context(), settings))
-		c.wait(2 * shipInterval)
-		c.expect("a", Moment{}, lab)
+		check(t, clone.nodes[1].Configurer.Configure(t.Context(), settings))
+		c.wait(2 * contents.ShipInterval)
+		c.expect("a", contents.Moment{}, lab)
 		clone.expectFindings("after the configuration")
 		clone.stop(1)
 		clone.startAll()
@@ -121,47 +124,47 @@ func TestHeartbeatThatCannotBeStoredIsAFinding(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")
 		allow := c.refuseBeats()
-		c.wait(heartbeatLapse - heartbeatInterval - 2*heartbeatPoll)
+		c.wait(contents.HeartbeatLapse - contents.HeartbeatInterval - 2*contents.HeartbeatPoll)
 		c.expectFindings("after one beat has failed")
-		c.wait(heartbeatInterval + 2*heartbeatPoll)
+		c.wait(contents.HeartbeatInterval + 2*contents.HeartbeatPoll)
 		c.expectFindings("after the lapse", "backup_unguarded")
 		c.writeAndExpect(g, "without a heartbeat")
 
-		err := c.nodes[1].configurer.Configure(t.Context(), catalog.Backup{To: c.source.URL})
+		err := c.nodes[1].Configurer.Configure(t.Context(), catalog.Backup{To: c.source.URL})
 		if wire.CodeOf(err) != wire.CodeConflict || !strings.Contains(err.Error(), "cannot store the heartbeat") {
 			t.Errorf("the configuration ends with %v", err)
 		}
 		allow()
-		c.wait(heartbeatInterval)
+		c.wait(contents.HeartbeatInterval)
 		c.expectFindings("once the bucket takes the beats")
 	})
 }
 
 // presentBeat returns the heartbeat, and its file.
-func (c *cluster) presentBeat() (storedBeat, string) {
+func (c *cluster) presentBeat() (contents.StoredBeat, string) {
 	synctest.Wait()
-	keys := heartbeatKeysOf(c.openTarget())
-	beat, err := keys.find(c.t.Context())
+	keys := timeline.HeartbeatKeysOf(c.openTarget())
+	beat, err := keys.Find(c.t.Context())
 	check(c.t, err)
-	return beat, keys.name(beat.generation)
+	return beat, keys.Name(beat.Generation)
 }
 
 func TestStalledBeatsDoNotStopTheBackup(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")
-		var stalled []storedBeat
+		var stalled []contents.StoredBeat
 		for range 4 {
 			beat, _ := c.presentBeat()
 			stalled = append(stalled, beat)
-			c.wait(heartbeatInterval + heartbeatPoll)
+			c.wait(contents.HeartbeatInterval + contents.HeartbeatPoll)
 		}
 		c.crash(1)
 		c.startAll()
 		for _, beat := range stalled {
-			c.wait(3 * heartbeatPoll)
-			check(t, heartbeatKeysOf(c.openTarget()).put(t.Context(), beat))
+			c.wait(3 * contents.HeartbeatPoll)
+			check(t, timeline.HeartbeatKeysOf(c.openTarget()).Put(t.Context(), beat))
 		}
-		c.wait(heartbeatLapse + 2*heartbeatPoll)
+		c.wait(contents.HeartbeatLapse + 2*contents.HeartbeatPoll)
 		c.writeAndExpect(g, "after the stall")
 		c.expectFindings("after the stall")
 	})
@@ -172,17 +175,17 @@ func TestDamagedHeartbeatIsNamedAndKept(t *testing.T) {
 		g := c.createBackedUp("a")
 		_, file := c.presentBeat()
 		check(t, os.WriteFile(file, []byte("damaged"), 0o600))
-		c.wait(2 * heartbeatLapse)
+		c.wait(2 * contents.HeartbeatLapse)
 		state := c.apply(g, put("k", "v", 0))
-		c.wait(shipInterval)
+		c.wait(contents.ShipInterval)
 
 		s := c.nodes[1]
-		shown, _ := s.comparer.handleShowHeartbeat(t.Context(), ops.BackupLocation{})
+		shown, _ := s.Comparer.HandleShowHeartbeat(t.Context(), ops.BackupLocation{})
 		_, ofPurge := c.reader().HasWriter(t.Context(), func() (bool, error) { return false, nil })
 		for guard, says := range map[string]any{
-			"the uploads":       s.workErrors.first(workShipping),
-			"the finding":       s.heartbeats.heartbeatFindings(),
-			"the configuration": s.configurer.Configure(t.Context(), catalog.Backup{To: c.source.URL}),
+			"the uploads":       s.WorkErrors.First(local.WorkShipping),
+			"the finding":       s.Heartbeats.HeartbeatFindings(),
+			"the configuration": s.Configurer.Configure(t.Context(), catalog.Backup{To: c.source.URL}),
 			"a recovery":        shown.Error,
 			"a purge":           ofPurge,
 		} {
@@ -195,8 +198,8 @@ func TestDamagedHeartbeatIsNamedAndKept(t *testing.T) {
 		}
 
 		check(t, os.Remove(file))
-		c.wait(2 * heartbeatInterval)
-		c.expect("a", Moment{}, state)
+		c.wait(2 * contents.HeartbeatInterval)
+		c.expect("a", contents.Moment{}, state)
 		c.expectFindings("after the deletion")
 	})
 }

@@ -17,7 +17,11 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/local"
 	"flotilla/server/backup/internal/records"
+	"flotilla/server/backup/internal/ship"
+	"flotilla/server/backup/internal/timeline"
 )
 
 // The clone does not remember the series in the folder, so it would choose a timeline of its own.
@@ -28,8 +32,8 @@ func TestCloneFromBeforeTheBackupBeginsNoTimeline(t *testing.T) {
 		defer clone.killAll()
 		c.configure(catalog.Backup{})
 		clone.startAll()
-		c.wait(2 * shipInterval)
-		err := clone.nodes[1].configurer.Configure(t.Context(), catalog.Backup{To: c.source.URL})
+		c.wait(2 * contents.ShipInterval)
+		err := clone.nodes[1].Configurer.Configure(t.Context(), catalog.Backup{To: c.source.URL})
 		if wire.CodeOf(err) != wire.CodeConflict {
 			t.Errorf("configuring the clone ends with %v", err)
 		}
@@ -48,14 +52,14 @@ func TestAReaderSeesWhetherATimelineHasAWriter(t *testing.T) {
 			}
 		}
 		c.createBackedUp("a")
-		expect("for another cluster", false, true, 2*heartbeatInterval+3*heartbeatPoll)
+		expect("for another cluster", false, true, 2*contents.HeartbeatInterval+3*contents.HeartbeatPoll)
 		expect("for the writer", true, false, 0)
 		c.stopBackup()
-		c.wait(2 * heartbeatPoll)
+		c.wait(2 * contents.HeartbeatPoll)
 		expect("after the backup has stopped", false, false, 0)
 		c.configure(catalog.Backup{})
 		c.crash(1)
-		expect("after a crash", false, false, heartbeatLapse)
+		expect("after a crash", false, false, contents.HeartbeatLapse)
 	})
 }
 
@@ -65,9 +69,9 @@ func TestCloneThatHasMovedAwayLeavesNoNoteLater(t *testing.T) {
 		clone := c.cloneDisks(1)
 		defer clone.killAll()
 		clone.startAll()
-		c.wait(2 * heartbeatLapse)
-		check(t, clone.nodes[1].configurer.Configure(t.Context(), catalog.Backup{To: t.TempDir()}))
-		c.wait(2 * heartbeatLapse)
+		c.wait(2 * contents.HeartbeatLapse)
+		check(t, clone.nodes[1].Configurer.Configure(t.Context(), catalog.Backup{To: t.TempDir()}))
+		c.wait(2 * contents.HeartbeatLapse)
 
 		c.crash(1)
 		clone.crash(1)
@@ -86,18 +90,18 @@ func TestExcludedCloneLeadsToNoPurge(t *testing.T) {
 		clone := c.cloneDisks(1)
 		defer clone.killAll()
 		clone.startAll()
-		c.wait(2 * heartbeatLapse)
+		c.wait(2 * contents.HeartbeatLapse)
 		c.crash(1)
-		c.wait(2 * heartbeatLapse)
-		if beat, err := clone.nodes[1].comparer.handleShowHeartbeat(t.Context(), ops.BackupLocation{}); !beat.IsExcluded {
+		c.wait(2 * contents.HeartbeatLapse)
+		if beat, err := clone.nodes[1].Comparer.HandleShowHeartbeat(t.Context(), ops.BackupLocation{}); !beat.IsExcluded {
 			t.Errorf("the clone says %+v of the heartbeat: %v", beat, err)
 		}
 
-		check(t, clone.nodes[1].configurer.Configure(t.Context(), catalog.Backup{To: t.TempDir()}))
-		c.wait(2 * heartbeatLapse)
+		check(t, clone.nodes[1].Configurer.Configure(t.Context(), catalog.Backup{To: t.TempDir()}))
+		c.wait(2 * contents.HeartbeatLapse)
 		clone.crash(1)
 		clone.startAll()
-		left, err := clone.nodes[1].former.handleShowLeftTimelines(t.Context(), ops.None{})
+		left, err := clone.nodes[1].Former.HandleShowLeftTimelines(t.Context(), ops.None{})
 		if len(left.Timelines) > 0 || left.KnowsAllLocations || err != nil {
 			t.Errorf("the clone has left %+v: %v", left, err)
 		}
@@ -110,9 +114,9 @@ func TestCloneThatLeavesAtOnceLeadsToNoPurge(t *testing.T) {
 		clone := c.cloneDisks(1)
 		defer clone.killAll()
 		clone.startAll()
-		c.wait(heartbeatPoll)
-		check(t, clone.nodes[1].stopper.ForceStop(t.Context()))
-		left, err := clone.nodes[1].former.handleShowLeftTimelines(t.Context(), ops.None{})
+		c.wait(contents.HeartbeatPoll)
+		check(t, clone.nodes[1].Stopper.ForceStop(t.Context()))
+		left, err := clone.nodes[1].Former.HandleShowLeftTimelines(t.Context(), ops.None{})
 		if len(left.Timelines) > 0 || err != nil {
 			t.Errorf("the clone has left %+v: %v", left, err)
 		}
@@ -128,25 +132,25 @@ func TestAdmittedCloneComparesTheFolder(t *testing.T) {
 		// The clone has listed the folder when it first finds the heartbeat.
 		c.stop(1)
 		clone.startAll()
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		s := clone.nodes[1]
-		turn := s.heartbeats.watch(heartbeatNameOf(clone.openTarget())).turn
+		turn := s.Heartbeats.Watch(timeline.HeartbeatNameOf(clone.openTarget())).Turn
 		turn <- struct{}{}
 		c.startAll()
-		c.wait(heartbeatLapse + shipInterval)
+		c.wait(contents.HeartbeatLapse + contents.ShipInterval)
 		original := c.writeAndExpect(g, "real")
 		<-turn
-		c.wait(2 * heartbeatInterval)
+		c.wait(2 * contents.HeartbeatInterval)
 		lab := clone.apply(g, put("k", "lab", 0))
 
 		c.crash(1)
-		check(t, s.configurer.Configure(t.Context(), catalog.Backup{To: c.source.URL}))
-		c.wait(4 * shipInterval)
+		check(t, s.Configurer.Configure(t.Context(), catalog.Backup{To: c.source.URL}))
+		c.wait(4 * contents.ShipInterval)
 		timelines := c.timelines(2)
 		c.source.Timeline = timelines[0].ID
-		c.expect("a", Moment{}, original)
+		c.expect("a", contents.Moment{}, original)
 		c.source.Timeline = timelines[1].ID
-		c.expect("a", Moment{}, lab)
+		c.expect("a", contents.Moment{}, lab)
 	})
 }
 
@@ -159,7 +163,7 @@ func TestCloneThatMovesItsBackupLeavesNoNote(t *testing.T) {
 			clone.startAll()
 			clone.moveBackup()
 			clone.writeAndExpect(g, "lab")
-			c.wait(3 * heartbeatLapse)
+			c.wait(3 * contents.HeartbeatLapse)
 		})
 	})
 }
@@ -174,13 +178,13 @@ func TestRecoveredCloneStaysOutOfTheBackup(t *testing.T) {
 			clone.start(1)
 			clone.recoverWithout([]flotilla.NodeID{2, 3})
 			// The backup is ahead of the clone, which therefore begins a timeline.
-			if newTimeline, err := clone.nodes[1].recovery.PrepareRecovery(t.Context(), ops.BackupLocation{}, g, 1); !newTimeline || err != nil {
+			if newTimeline, err := clone.nodes[1].Recovery.PrepareRecovery(t.Context(), ops.BackupLocation{}, g, 1); !newTimeline || err != nil {
 				t.Errorf("the preparation gives %v, %v", newTimeline, err)
 			}
-			err := recoverInPlace(t.Context(), groupsAt(clone.nodes[1].host), g)
+			err := recoverInPlace(t.Context(), groupsAt(clone.nodes[1].Host), g)
 			check(t, err)
 			clone.apply(g, put("k", "lab", 0))
-			c.wait(2 * shutOutListingLasts)
+			c.wait(2 * timeline.ShutOutListingLasts)
 		})
 		c.writeAndExpect(g, "after the rehearsal")
 		c.expectFindings("after the rehearsal")
@@ -190,20 +194,20 @@ func TestRecoveredCloneStaysOutOfTheBackup(t *testing.T) {
 func TestMinorityDoesNotKeepTheMajorityOut(t *testing.T) {
 	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")
-		cut := c.leader(g).host.NodeID()
-		c.retry(func(ctx context.Context, s *Shipper) error {
-			return s.host.Group(wire.MetadataGroup).TransferLeader(ctx, cut)
+		cut := c.leader(g).Host.NodeID()
+		c.retry(func(ctx context.Context, s *ship.Shipper) error {
+			return s.Host.Group(wire.MetadataGroup).TransferLeader(ctx, cut)
 		})
-		c.wait(heartbeatInterval)
+		c.wait(contents.HeartbeatInterval)
 		minority := c.nodes[cut]
 		delete(c.nodes, cut)
 		for id := range c.nodes {
 			c.net.Cut(c.addrs[cut], c.addrs[id])
 		}
 		c.writeAndExpect(g, "without the former leader")
-		c.wait(2 * heartbeatLapse)
+		c.wait(2 * contents.HeartbeatLapse)
 		c.writeAndExpect(g, "later")
-		if why := minority.workErrors.first(workShipping); !strings.Contains(why, "does not reach") {
+		if why := minority.WorkErrors.First(local.WorkShipping); !strings.Contains(why, "does not reach") {
 			t.Errorf("the minority says %q", why)
 		}
 
@@ -214,10 +218,10 @@ func TestMinorityDoesNotKeepTheMajorityOut(t *testing.T) {
 		c.net.Heal()
 		c.nodes[cut] = minority
 		c.start(others[0])
-		c.retry(func(ctx context.Context, s *Shipper) error {
-			return s.host.Group(wire.MetadataGroup).TransferLeader(ctx, cut)
+		c.retry(func(ctx context.Context, s *ship.Shipper) error {
+			return s.Host.Group(wire.MetadataGroup).TransferLeader(ctx, cut)
 		})
-		c.wait(heartbeatLapse + shipInterval)
+		c.wait(contents.HeartbeatLapse + contents.ShipInterval)
 		c.writeAndExpect(g, "after the return")
 		c.expectFindings("after the return")
 	})
@@ -240,7 +244,7 @@ func TestRestartsDoNotDelayTheBackup(t *testing.T) {
 					c.start(id)
 					c.writeAndExpect(g, id.String())
 					for _, s := range c.nodes {
-						check(t, s.heartbeats.checkHeartbeat(t.Context(), c.openTarget()))
+						check(t, s.Heartbeats.CheckHeartbeat(t.Context(), c.openTarget()))
 					}
 				}
 			})
@@ -254,10 +258,10 @@ func TestBackupGoesOnAfterACrashOfAllNodes(t *testing.T) {
 		c.crash(1)
 		c.startAll()
 		state := c.apply(g, put("k", "v", 0))
-		for began := time.Now(); time.Since(began) < heartbeatLapse+time.Second; c.wait(time.Second) {
+		for began := time.Now(); time.Since(began) < contents.HeartbeatLapse+time.Second; c.wait(time.Second) {
 			c.expectFindings("while the heartbeat lapses")
 		}
-		c.expect("a", Moment{}, state)
+		c.expect("a", contents.Moment{}, state)
 	})
 }
 
@@ -269,12 +273,12 @@ func TestHeartbeatDoesNotLapseDuringAnOutage(t *testing.T) {
 		defer clone.killAll()
 		c.keepsBucket("a clone", func() {
 			clone.start(1)
-			c.wait(heartbeatPoll / 2)
+			c.wait(contents.HeartbeatPoll / 2)
 			c.setBucketUp(false)
 			clone.apply(g, put("k", "lab", 0))
-			c.wait(2 * heartbeatLapse)
+			c.wait(2 * contents.HeartbeatLapse)
 			c.setBucketUp(true)
-			c.wait(2 * heartbeatLapse)
+			c.wait(2 * contents.HeartbeatLapse)
 		})
 		c.writeAndExpect(g, "real")
 	})
@@ -290,17 +294,17 @@ func TestCloneFromBeforeLevel11StaysOut(t *testing.T) {
 		c.stop(1)
 		c.top = level.Version11
 		c.startAll()
-		c.wait(2 * heartbeatInterval)
+		c.wait(2 * contents.HeartbeatInterval)
 
 		beat, _ := c.presentBeat()
-		mirror, _, err := heartbeatKeysOf(c.openTarget()).get(t.Context(), 0)
-		if beat.generation != 1 || mirror != beat.mirror() || err != nil {
+		mirror, _, err := timeline.HeartbeatKeysOf(c.openTarget()).Get(t.Context(), 0)
+		if beat.Generation != 1 || mirror != beat.Mirror() || err != nil {
 			t.Errorf("the beat is %+v, and older programs find %+v: %v", beat, mirror, err)
 		}
 		c.keepsBucket("a clone", func() {
 			clone.startAll()
 			clone.apply(g, put("k", "lab", 0))
-			c.wait(2 * heartbeatLapse)
+			c.wait(2 * contents.HeartbeatLapse)
 			clone.expectFailing()
 		})
 		c.writeAndExpect(g, "real")
@@ -315,22 +319,22 @@ func TestNodesAndAWaitingCloneFollowAChangeOfKey(t *testing.T) {
 		clone.startAll()
 		for range 3 {
 			beat, _ := c.presentBeat()
-			beat.Versions = maxKeyVersions
-			check(t, heartbeatKeysOf(c.openTarget()).put(t.Context(), beat))
-			c.wait(heartbeatInterval + 2*heartbeatPoll)
+			beat.Versions = contents.MaxKeyVersions
+			check(t, timeline.HeartbeatKeysOf(c.openTarget()).Put(t.Context(), beat))
+			c.wait(contents.HeartbeatInterval + 2*contents.HeartbeatPoll)
 		}
-		c.wait(heartbeatInterval)
+		c.wait(contents.HeartbeatInterval)
 
-		left, err := heartbeatKeysOf(c.openTarget()).list(t.Context(), 0)
+		left, err := timeline.HeartbeatKeysOf(c.openTarget()).List(t.Context(), 0)
 		if !slices.Equal(left, []uint64{3, 4}) {
 			t.Errorf("the bucket has the generations %v: %v", left, err)
 		}
 		for id, s := range clone.nodes {
-			if !s.heartbeats.isExcluded(s.host.View().Backup()) {
+			if !s.Heartbeats.IsExcluded(s.Host.View().Backup()) {
 				t.Errorf("node %d of the clone is not excluded", id)
 			}
 		}
-		c.stop(c.leader(g).host.NodeID())
+		c.stop(c.leader(g).Host.NodeID())
 		c.writeAndExpect(g, "real")
 	})
 }
@@ -340,9 +344,9 @@ func TestStalledBeatsDoNotExcludeANodeThatMissedThem(t *testing.T) {
 	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
 		c.createBackedUp("a")
 		c.crash(3)
-		var stalled []storedBeat
+		var stalled []contents.StoredBeat
 		for range 4 {
-			c.wait(heartbeatInterval + heartbeatPoll)
+			c.wait(contents.HeartbeatInterval + contents.HeartbeatPoll)
 			beat, _ := c.presentBeat()
 			stalled = append(stalled, beat)
 		}
@@ -350,8 +354,8 @@ func TestStalledBeatsDoNotExcludeANodeThatMissedThem(t *testing.T) {
 		c.crash(2)
 		c.startAll()
 		for _, beat := range stalled {
-			check(t, heartbeatKeysOf(c.openTarget()).put(t.Context(), beat))
-			c.wait(3 * heartbeatPoll)
+			check(t, timeline.HeartbeatKeysOf(c.openTarget()).Put(t.Context(), beat))
+			c.wait(3 * contents.HeartbeatPoll)
 		}
 		c.expectFindings("after the stall")
 	})
@@ -369,17 +373,17 @@ func TestObjectThatCannotBeReplacedIsReported(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 				c.createBackedUp("a")
-				key := tc.key(c.openTarget().timelineID)
+				key := tc.key(c.openTarget().TimelineID)
 				file := filepath.Join(c.source.URL, key)
 				check(t, os.Remove(file))
 				check(t, os.Mkdir(file, 0o700))
 				tc.rewrite(c)
-				if why := c.nodes[1].workErrors.first(allWork...); !strings.Contains(why, "replace "+key) {
+				if why := c.nodes[1].WorkErrors.First(local.AllWork...); !strings.Contains(why, "replace "+key) {
 					t.Errorf("the node says %q", why)
 				}
 
 				check(t, os.Remove(file))
-				c.wait(rewriteRetryInterval + 2*shipInterval)
+				c.wait(ship.RewriteRetryInterval + 2*contents.ShipInterval)
 				c.expectFindings("once the object can be replaced")
 				if _, err := os.Stat(file); err != nil {
 					t.Error(err)

@@ -23,11 +23,14 @@ import (
 	"flotilla/internal/testutil/s3test"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/local"
 	"flotilla/server/backup/internal/records"
+	"flotilla/server/backup/internal/ship"
 )
 
 // backUpToS3 starts a node with a keyspace that has a base and a change in its folder.
-func (c *cluster) backUpToS3() (*s3test.Server, *target, []ops.Remains) {
+func (c *cluster) backUpToS3() (*s3test.Server, *local.Target, []ops.Remains) {
 	server := s3test.Simulate(c.t)
 	at := server.Location
 	c.source.Location = at
@@ -35,7 +38,7 @@ func (c *cluster) backUpToS3() (*s3test.Server, *target, []ops.Remains) {
 	g := c.create("a")
 	c.configure(catalog.Backup{Endpoint: at.Endpoint, Region: at.Region, Credentials: at.Credentials})
 	c.apply(g, put("k", "v", 0))
-	c.wait(shipInterval)
+	c.wait(contents.ShipInterval)
 	c.sort()
 	return server, c.openTarget(), []ops.Remains{{Group: g, Keyspace: "a"}}
 }
@@ -43,8 +46,8 @@ func (c *cluster) backUpToS3() (*s3test.Server, *target, []ops.Remains) {
 // ship has a keyspace apply a command, and fails unless the backup soon has it.
 func (c *cluster) ship(g flotilla.GroupID, command []byte) error {
 	want := c.apply(g, command)
-	c.wait(2 * shipInterval)
-	if got := c.nodes[1].reporter.keyspaceStatus(g); got.Revision != want.revision {
+	c.wait(2 * contents.ShipInterval)
+	if got := c.nodes[1].Reporter.KeyspaceStatus(g); got.Revision != want.revision {
 		return fmt.Errorf("the backup has %+v, want revision %d", got, want.revision)
 	}
 	return nil
@@ -54,24 +57,24 @@ func TestWayBackAsksAsMuchAfterAYearAsAfterADay(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		server, to, lost := c.backUpToS3()
 		followers := []flotilla.GroupID{c.importFollower("b", 5), c.importFollower("c", 5)}
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		ctx := t.Context()
-		compared, err := c.nodes[1].comparer.Compare(ctx, ops.BackupLocation{}, lost)
+		compared, err := c.nodes[1].Comparer.Compare(ctx, ops.BackupLocation{}, lost)
 		check(t, err)
 		copies := []ops.BackupCopy{compared.Copies[lost[0].Group]}
 		ways := map[string]func() error{
 			"comparing": func() error {
-				_, err := c.nodes[1].comparer.Compare(ctx, ops.BackupLocation{}, lost)
+				_, err := c.nodes[1].Comparer.Compare(ctx, ops.BackupLocation{}, lost)
 				return err
 			},
 			"reconciling": func() error {
-				_, err := findLostChanges(ctx, to.reader(), c.nodes[1].host.View(), nil)
+				_, err := c.nodes[1].Reconciler.FindLostChanges(ctx, to, c.nodes[1].Host.View(), nil)
 				return err
 			},
 			"recovering": func() error {
 				r := c.reader()
 				problems, err := r.CheckCopies(ctx, copies)
-				restored := r.RestoreCopies(ctx, copies, func(int, *State, int64) error { return nil })
+				restored := r.RestoreCopies(ctx, copies, func(int, *contents.State, int64) error { return nil })
 				return errors.Join(err, problems[0], restored[0])
 			},
 			"reading the catalog": func() error {
@@ -87,7 +90,7 @@ func TestWayBackAsksAsMuchAfterAYearAsAfterADay(t *testing.T) {
 			},
 			"restoring a keyspace": func() error {
 				r := c.reader()
-				state, err := r.Restore(ctx, "a", Moment{})
+				state, err := r.Restore(ctx, "a", contents.Moment{})
 				check(t, err)
 				_, bumpErr := r.RevisionBump(ctx, "a", state.Revision, 0)
 				_, err = r.Terms(ctx, "a", state.Group)
@@ -111,7 +114,7 @@ func TestWayBackAsksAsMuchAfterAYearAsAfterADay(t *testing.T) {
 				return c.ship(g, promote.Command())
 			},
 			"restoring a recent moment": func() error {
-				for _, m := range []Moment{{Time: time.Now()}, {Revision: 2}} {
+				for _, m := range []contents.Moment{{Time: time.Now()}, {Revision: 2}} {
 					state, err := c.reader().Restore(ctx, "a", m)
 					check(t, err)
 					check(t, state.Close())
@@ -151,7 +154,7 @@ func TestWayBackAsksAsMuchAfterAYearAsAfterADay(t *testing.T) {
 		// The search for earlier keyspaces turns to the inventory once a folder has over 20 days.
 		past := func() error {
 			w, _, err := c.reader().LastWritten(ctx, "a")
-			if w.Revision != c.nodes[1].reporter.keyspaceStatus(lost[0].Group).Revision {
+			if w.Revision != c.nodes[1].Reporter.KeyspaceStatus(lost[0].Group).Revision {
 				t.Errorf("the last keyspace with data is %+v", w)
 			}
 			return err
@@ -165,7 +168,7 @@ func TestWayBackAsksAsMuchAfterAYearAsAfterADay(t *testing.T) {
 		snapshotsPerDay = 40
 		delete(ways, "a dry run for a recent moment")
 		followers = []flotilla.GroupID{c.importFollower("d", 5), c.importFollower("e", 5)}
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		for _, name := range slices.Sorted(maps.Keys(ways)) {
 			if month, year := requests(30, ways[name]), requests(365, ways[name]); year > month+4 {
 				t.Errorf("with many snapshots, %s takes %d requests after a month, and %d after a year", name, month, year)
@@ -175,10 +178,10 @@ func TestWayBackAsksAsMuchAfterAYearAsAfterADay(t *testing.T) {
 }
 
 // dropInventory leaves the folder as version 0.5 or an earlier one would have written it.
-func dropInventory(t *testing.T, to *target) {
-	parts, err := listInventory(t.Context(), to.bucket, to.timelineID)
+func dropInventory(t *testing.T, to *local.Target) {
+	parts, err := contents.ListInventory(t.Context(), to.Bucket, to.TimelineID)
 	check(t, err)
-	check(t, (&inventory{replaces: parts}).deleteReplaced(t.Context(), to.bucket))
+	check(t, (&contents.Inventory{Replaces: parts}).DeleteReplaced(t.Context(), to.Bucket))
 }
 
 func TestLongComparisonGoesOnInTheNextRequest(t *testing.T) {
@@ -190,7 +193,7 @@ func TestLongComparisonGoesOnInTheNextRequest(t *testing.T) {
 		var listed []uint64
 		for len(listed) < 10 {
 			ctx, cancel := context.WithTimeout(t.Context(), 12*time.Second)
-			compared, err := c.nodes[1].comparer.Compare(ctx, ops.BackupLocation{}, lost)
+			compared, err := c.nodes[1].Comparer.Compare(ctx, ops.BackupLocation{}, lost)
 			cancel()
 			if still, ok := errors.AsType[*ops.StillListing](err); ok {
 				listed = append(listed, still.Objects)
@@ -210,14 +213,14 @@ func TestLongComparisonGoesOnInTheNextRequest(t *testing.T) {
 func TestLongSearchForAPastGoesOnInTheNextRequest(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		server, to, _ := c.backUpToS3()
-		check(t, c.nodes[1].host.Admin().DeleteKeyspace(t.Context(), "a"))
-		c.wait(shipInterval)
+		check(t, c.nodes[1].Host.Admin().DeleteKeyspace(t.Context(), "a"))
+		c.wait(contents.ShipInterval)
 		dropInventory(t, to)
 		server.Fail(s3test.Aged(s3age.Age{Days: 100, PageTime: 2 * time.Second}))
 		ask := func() ops.Pasts {
 			ctx, cancel := context.WithTimeout(t.Context(), 12*time.Second)
 			defer cancel()
-			pasts, err := c.nodes[1].past.Past(ctx, ops.PastRequest{Keyspaces: []string{"a"}})
+			pasts, err := c.nodes[1].Past.Past(ctx, ops.PastRequest{Keyspaces: []string{"a"}})
 			check(t, err)
 			return pasts
 		}
@@ -258,17 +261,17 @@ func (b dyingBucket) Delete(ctx context.Context, keys []string) error {
 func (c *cluster) expectSameEnd(wantInventory bool) {
 	c.t.Helper()
 	r := c.reader()
-	end := func(need scope) (last wire.Index) {
-		check(c.t, r.eachKeyspace(c.t.Context(), "a", need, func(history *History) error {
-			for _, p := range history.pieces {
+	end := func(need contents.Scope) (last wire.Index) {
+		check(c.t, r.EachKeyspace(c.t.Context(), "a", need, func(history *contents.History) error {
+			for _, p := range history.Pieces {
 				last = max(last, p.To)
 			}
 			return nil
 		}))
 		return last
 	}
-	if got, want := end(newestState), end(wholeHistory); got != want || r.usedInventory != wantInventory {
-		c.t.Fatalf("the backup ends at %d and seems to end at %d; from the inventory: %t", want, got, r.usedInventory)
+	if got, want := end(contents.NewestState), end(contents.WholeHistory); got != want || r.UsedInventory != wantInventory {
+		c.t.Fatalf("the backup ends at %d and seems to end at %d; from the inventory: %t", want, got, r.UsedInventory)
 	}
 }
 
@@ -276,19 +279,19 @@ func TestNoCrashHidesAnObjectFromTheInventory(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g, s, ctx := c.createBackedUp("a"), c.nodes[1], t.Context()
 		to, left := c.openTarget(), new(atomic.Int64)
-		to.bucket = dyingBucket{to.bucket, left}
+		to.Bucket = dyingBucket{to.Bucket, left}
 		large := records.Extent{Kind: records.KindBase, Group: g, Name: "a", To: 1000, Last: time.Now().UnixMilli()}
 		for _, work := range []func() error{
 			func() error {
 				c.apply(g, put("k", "v", 0))
-				c.wait(shipInterval)
-				return s.sorter.sortPacks(ctx, to)
+				c.wait(contents.ShipInterval)
+				return s.Sorter.SortPacks(ctx, to)
 			},
-			func() error { return s.auditor.audit(ctx, to) },
+			func() error { return s.Auditor.Audit(ctx, to) },
 			func() error {
 				large.To++
-				putErr := putEmpty(ctx, to, large)
-				_, err := to.mergeInventory(ctx)
+				putErr := ship.PutEmpty(ctx, to, large)
+				_, err := to.MergeInventory(ctx)
 				return errors.Join(putErr, err)
 			},
 		} {
@@ -308,17 +311,17 @@ func TestInventoryThatCannotBeTrustedIsNotUsed(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")
 		c.apply(g, put("k", "v", 0))
-		c.wait(shipInterval)
+		c.wait(contents.ShipInterval)
 		c.sort()
 		for _, harm := range []func(string) error{os.Remove, func(file string) error { return os.Truncate(file, 50) }} {
 			check(t, harm(c.files("inventory/*")[0]))
 			want := c.apply(g, put("k", "v", 0))
-			c.wait(shipInterval)
+			c.wait(contents.ShipInterval)
 			c.sort()
 			c.expectSameEnd(false)
-			c.expect("a", Moment{}, want)
+			c.expect("a", contents.Moment{}, want)
 			// The sorting has asked for an audit.
-			c.wait(2 * shipInterval)
+			c.wait(2 * contents.ShipInterval)
 			c.expectSameEnd(true)
 			c.sort()
 		}

@@ -17,10 +17,11 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/format/mvccwire"
+	"flotilla/server/backup/internal/contents"
 )
 
 // keyHistory answers q for keyspace "a". Unless q has groups, all may be read.
-func (c *cluster) keyHistory(q KeyQuery) (*KeyHistory, error) {
+func (c *cluster) keyHistory(q contents.KeyQuery) (*contents.KeyHistory, error) {
 	r := c.reader()
 	q.Name = "a"
 	if q.Keys.Key == nil {
@@ -33,7 +34,7 @@ func (c *cluster) keyHistory(q KeyQuery) (*KeyHistory, error) {
 }
 
 // summary returns the answer to q without its entries.
-func (c *cluster) summary(q KeyQuery) *KeyHistory {
+func (c *cluster) summary(q contents.KeyQuery) *contents.KeyHistory {
 	c.t.Helper()
 	h, err := c.keyHistory(q)
 	check(c.t, err)
@@ -42,7 +43,7 @@ func (c *cluster) summary(q KeyQuery) *KeyHistory {
 }
 
 // history returns the entries that q selects, a line each, and their times.
-func (c *cluster) history(q KeyQuery) (lines []string, times []time.Time, _ error) {
+func (c *cluster) history(q contents.KeyQuery) (lines []string, times []time.Time, _ error) {
 	h, err := c.keyHistory(q)
 	if err != nil {
 		return nil, nil, err
@@ -59,7 +60,7 @@ func (c *cluster) history(q KeyQuery) (lines []string, times []time.Time, _ erro
 	return lines, times, nil
 }
 
-func (c *cluster) expectHistory(q KeyQuery, want ...string) {
+func (c *cluster) expectHistory(q contents.KeyQuery, want ...string) {
 	c.t.Helper()
 	if got, _, err := c.history(q); err != nil || !slices.Equal(got, want) {
 		c.t.Errorf("got %q, %v\nwant %q", got, err, want)
@@ -119,13 +120,13 @@ func (l *ledger) transact() {
 }
 
 // mark records a marker, and the keys that follow it, once the backup has the new base.
-func (l *ledger) mark(kind EntryKind) {
-	l.wait(2 * shipInterval)
+func (l *ledger) mark(kind contents.EntryKind) {
+	l.wait(2 * contents.ShipInterval)
 	lines := []string{string(kind)}
 	for _, key := range slices.Sorted(maps.Keys(l.keys)) {
 		lines = append(lines, "state "+key+"="+l.keys[key])
 	}
-	_, revision := l.leader(l.group).keyspaces.Store().Lookup(l.group).Latest()
+	_, revision := l.leader(l.group).Keyspaces.Store().Lookup(l.group).Latest()
 	l.record(recordedState{time: time.Now(), revision: revision}, lines)
 }
 
@@ -144,7 +145,7 @@ func (l *ledger) work(transactions int) {
 			l.sort()
 		}
 	}
-	l.wait(2 * shipInterval)
+	l.wait(2 * contents.ShipInterval)
 }
 
 // check compares the backup with the steps, for random times and prefixes.
@@ -152,7 +153,7 @@ func (l *ledger) check(steps []ledgerStep) {
 	for range 6 {
 		from, prefix := l.random.IntN(len(steps)), []string{"", "0/", "1/", "2/"}[l.random.IntN(4)]
 		to := from + l.random.IntN(len(steps)-from)
-		q := KeyQuery{Keys: mvccwire.PrefixRange([]byte(prefix)), Since: steps[from].time, Until: steps[to].time}
+		q := contents.KeyQuery{Keys: mvccwire.PrefixRange([]byte(prefix)), Since: steps[from].time, Until: steps[to].time}
 		isSelected := func(line string) bool {
 			_, key, hasKey := strings.Cut(line, " ")
 			return !hasKey || strings.HasPrefix(key, prefix)
@@ -162,12 +163,12 @@ func (l *ledger) check(steps []ledgerStep) {
 			want = append(want, slices.DeleteFunc(slices.Clone(step.lines), func(line string) bool { return !isSelected(line) })...)
 		}
 		l.expectHistory(q, want...)
-		l.expectKeys(Moment{Time: steps[to].time}, steps[to].keys)
-		l.expectKeys(Moment{Revision: steps[from].revision}, steps[from].keys)
+		l.expectKeys(contents.Moment{Time: steps[to].time}, steps[to].keys)
+		l.expectKeys(contents.Moment{Revision: steps[from].revision}, steps[from].keys)
 	}
 
 	// The whole history begins with a marker, and each line has the time of its step.
-	lines, times, err := l.history(KeyQuery{Since: time.Unix(1, 0)})
+	lines, times, err := l.history(contents.KeyQuery{Since: time.Unix(1, 0)})
 	check(l.t, err)
 	var after time.Time
 	for _, step := range steps {
@@ -184,7 +185,7 @@ func (l *ledger) check(steps []ledgerStep) {
 	}
 }
 
-func (l *ledger) expectKeys(m Moment, want map[string]string) {
+func (l *ledger) expectKeys(m contents.Moment, want map[string]string) {
 	s, err := l.reader().Restore(l.t.Context(), "a", m)
 	check(l.t, err)
 	defer s.Close()
@@ -202,26 +203,26 @@ func TestKeyHistoryAgreesWithTheWriters(t *testing.T) {
 	for seed := range uint64(2) {
 		simulateRunning(t, 3, func(t *testing.T, c *cluster) {
 			l := &ledger{cluster: c, random: rand.New(rand.NewPCG(seed, 117)), group: c.createBackedUp("a"), keys: map[string]string{}}
-			l.mark(EntryBegin)
+			l.mark(contents.EntryBegin)
 			l.work(12)
 
 			// Restore the keys as they were some transactions ago.
 			earlier := l.steps[5]
-			saved, err := c.reader().Restore(t.Context(), "a", Moment{Revision: earlier.revision})
+			saved, err := c.reader().Restore(t.Context(), "a", contents.Moment{Revision: earlier.revision})
 			check(t, err)
 			var state bytes.Buffer
 			_, err = saved.WriteTo(&state)
 			check(t, errors.Join(err, saved.Close()))
-			restored, err := c.nodes[1].host.Admin().RestoreKeyspace(t.Context(), "a", &state, flotilla.RestoreOptions{State: true, Replace: true})
+			restored, err := c.nodes[1].Host.Admin().RestoreKeyspace(t.Context(), "a", &state, flotilla.RestoreOptions{State: true, Replace: true})
 			check(t, err)
 			l.group, l.keys = restored.Group, maps.Clone(earlier.keys)
-			l.mark(EntryRestore)
+			l.mark(contents.EntryRestore)
 			l.work(8)
 			l.checkChanges()
 
 			former, beforeMove := c.source.URL, len(l.steps)
 			c.moveBackup()
-			l.mark(EntryBegin)
+			l.mark(contents.EntryBegin)
 			l.work(6)
 			l.check(l.steps[beforeMove:])
 			c.source.URL = former

@@ -14,9 +14,10 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/format/mvccwire"
 	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/contents"
 )
 
-func (c *cluster) expectNoHistory(q KeyQuery, want error, text string) {
+func (c *cluster) expectNoHistory(q contents.KeyQuery, want error, text string) {
 	c.t.Helper()
 	if got, _, err := c.history(q); !errors.Is(err, want) || !strings.Contains(err.Error(), text) {
 		c.t.Errorf("got %q, %v\nwant the error %q with %q", got, err, want, text)
@@ -24,7 +25,7 @@ func (c *cluster) expectNoHistory(q KeyQuery, want error, text string) {
 }
 
 // expectIncomplete checks the entries of a history, and the reason why it lacks others.
-func (c *cluster) expectIncomplete(q KeyQuery, reason string, want ...string) {
+func (c *cluster) expectIncomplete(q contents.KeyQuery, reason string, want ...string) {
 	c.t.Helper()
 	c.expectHistory(q, want...)
 	if h := c.summary(q); h.Missing == nil || !strings.Contains(h.Missing.Error(), reason) {
@@ -43,9 +44,9 @@ func TestKeyHistoryMarksAGap(t *testing.T) {
 		c.configure(catalog.Backup{})
 		c.putAndShip(g, "after")
 
-		c.expectIncomplete(KeyQuery{Since: began}, "has a gap", "put k=before @2", "gap", "state k=within @3", "put k=after @4")
-		c.expectIncomplete(KeyQuery{Since: within}, "has a gap", "gap", "state k=within @3", "put k=after @4")
-		c.expectIncomplete(KeyQuery{Since: began, Until: within}, "has a gap", "put k=before @2")
+		c.expectIncomplete(contents.KeyQuery{Since: began}, "has a gap", "put k=before @2", "gap", "state k=within @3", "put k=after @4")
+		c.expectIncomplete(contents.KeyQuery{Since: within}, "has a gap", "gap", "state k=within @3", "put k=after @4")
+		c.expectIncomplete(contents.KeyQuery{Since: began, Until: within}, "has a gap", "put k=before @2")
 	})
 }
 
@@ -57,10 +58,10 @@ func TestKeyHistoryKeepsAnIdleChainOfAReplacedKeyspace(t *testing.T) {
 		within := c.apply(g, put("k", "within", 0)).time
 		c.configure(catalog.Backup{})
 		c.replace(c.nodes[1], "a", g)
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 
-		c.expectHistory(KeyQuery{Since: time.Unix(1, 0)}, "begin", "gap", "state k=within @2", "restore", "state k=within @2")
-		c.expectIncomplete(KeyQuery{Since: within}, "has a gap", "gap", "state k=within @2", "restore", "state k=within @2")
+		c.expectHistory(contents.KeyQuery{Since: time.Unix(1, 0)}, "begin", "gap", "state k=within @2", "restore", "state k=within @2")
+		c.expectIncomplete(contents.KeyQuery{Since: within}, "has a gap", "gap", "state k=within @2", "restore", "state k=within @2")
 	})
 }
 
@@ -72,12 +73,12 @@ func TestKeyHistoryOfAReplacedKeyspaceLacksNothing(t *testing.T) {
 		idle := time.Now()
 		c.wait(time.Minute)
 		c.replace(c.nodes[1], "a", g)
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 
-		if h := c.summary(KeyQuery{Since: time.Unix(1, 0)}); h.Missing != nil {
+		if h := c.summary(contents.KeyQuery{Since: time.Unix(1, 0)}); h.Missing != nil {
 			t.Errorf("the whole history lacks something: %v", h.Missing)
 		}
-		if h := c.summary(KeyQuery{Since: time.Unix(1, 0), Until: idle}); h.Missing != nil || !h.Complete.Equal(idle) {
+		if h := c.summary(contents.KeyQuery{Since: time.Unix(1, 0), Until: idle}); h.Missing != nil || !h.Complete.Equal(idle) {
 			t.Errorf("the history until %v is complete up to %v: %v", idle, h.Complete, h.Missing)
 		}
 	})
@@ -90,7 +91,7 @@ func TestKeyHistoryMarksARecovery(t *testing.T) {
 		check(t, c.write(c.nodes[1], g, put("k", "before", 0)))
 		check(t, c.write(c.nodes[1], g, mvccwire.Recover(1000, time.Now().UnixMilli())))
 		after := c.putAndShip(g, "after")
-		c.expectIncomplete(KeyQuery{Since: began}, "recovered",
+		c.expectIncomplete(contents.KeyQuery{Since: began}, "recovered",
 			"put k=before @2", "recovery", "state k=before @2", fmt.Sprint("put k=after @", after.revision))
 	})
 }
@@ -115,9 +116,9 @@ func TestATimeBeforeARecoveryIsInDoubt(t *testing.T) {
 		c.putAndShip(g, "after")
 
 		for at, want := range map[time.Time]bool{early: false, outage: true, after: false} {
-			s, err := c.reader().Restore(t.Context(), "a", Moment{Time: at})
+			s, err := c.reader().Restore(t.Context(), "a", contents.Moment{Time: at})
 			check(t, err)
-			h, err := c.reader().KeyHistory(t.Context(), KeyQuery{
+			h, err := c.reader().KeyHistory(t.Context(), contents.KeyQuery{
 				Name: "a", Groups: []wire.GroupID{s.Group}, Keys: mvccwire.PrefixRange(nil), Since: early, Until: at,
 			})
 			check(t, err)
@@ -129,19 +130,6 @@ func TestATimeBeforeARecoveryIsInDoubt(t *testing.T) {
 	})
 }
 
-func TestOnlyAFollowerOfTheSameTenantShowsATakeover(t *testing.T) {
-	all := []Namesake{
-		{Group: 1, Tenant: 7},               // an earlier tenant
-		{Group: 2, Tenant: 11},              // the tenant's first keyspace
-		{Group: 3, Tenant: 11},              // restored in place
-		{Group: 4, Tenant: 13, Lineage: 11}, // copied back from the other site
-		{Group: 5, Tenant: 13, Lineage: 11}, // restored in place
-	}
-	if got, want := TakenOver(all), []wire.GroupID{2, 3}; !slices.Equal(got, want) {
-		t.Errorf("got the groups %v, want %v", got, want)
-	}
-}
-
 func TestKeyHistoryRefusesAnotherTenantsTime(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		first := c.createBackedUp("a")
@@ -151,30 +139,30 @@ func TestKeyHistoryRefusesAnotherTenantsTime(t *testing.T) {
 		free := time.Now()
 		c.wait(time.Minute)
 		second := c.create("a")
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		c.putAndShip(second, "second")
 
 		own := []wire.GroupID{second}
-		c.expectNoHistory(KeyQuery{Groups: own, Since: began}, ErrOtherTenant, "begins after that")
-		c.expectNoHistory(KeyQuery{Groups: own, Since: time.Unix(1, 0)}, ErrOtherTenant, "begins after that")
-		c.expectHistory(KeyQuery{Groups: own, Since: free}, "begin", "put k=second @2")
+		c.expectNoHistory(contents.KeyQuery{Groups: own, Since: began}, contents.ErrOtherTenant, "begins after that")
+		c.expectNoHistory(contents.KeyQuery{Groups: own, Since: time.Unix(1, 0)}, contents.ErrOtherTenant, "begins after that")
+		c.expectHistory(contents.KeyQuery{Groups: own, Since: free}, "begin", "put k=second @2")
 
 		_, err := c.reader().Purge(t.Context(), []wire.GroupID{first})
 		check(t, err)
-		c.expectNoHistory(KeyQuery{Groups: own, Since: began}, ErrNoMoment, "purged")
+		c.expectNoHistory(contents.KeyQuery{Groups: own, Since: began}, contents.ErrNoMoment, "purged")
 	})
 }
 
 func TestKeyHistoryListsNothingOfADamagedOrLostObject(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		c.threeRuns(catalog.Backup{})
-		all := KeyQuery{Since: time.Unix(1, 0)}
+		all := contents.KeyQuery{Since: time.Unix(1, 0)}
 		changes := c.files("keyspaces/a/*/changes-*")
 		stored, err := os.ReadFile(changes[2])
 		check(t, err)
 		stored[20] ^= 1
 		check(t, os.WriteFile(changes[2], stored, 0o600))
-		c.expectNoHistory(all, ErrDamaged, "")
+		c.expectNoHistory(all, contents.ErrDamaged, "")
 
 		c.remove(changes[1])
 		if h := c.summary(all); h.Missing == nil || h.Latest {
@@ -193,9 +181,9 @@ func TestKeyHistoryOfLargeRevisions(t *testing.T) {
 			check(t, c.write(c.nodes[1], g, put(fmt.Sprintf("%02d", i)+strings.Repeat("k", 1<<20), "v", 0)))
 		}
 		c.apply(g, mvccwire.Request(mvccwire.OpDeleteRange, mvccwire.AppendBytes(mvccwire.AppendBytes(nil, 1, []byte{0}), 2, []byte{0})))
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 
-		lines, _, err := c.history(KeyQuery{Since: began})
+		lines, _, err := c.history(contents.KeyQuery{Since: began})
 		check(t, err)
 		var got, want []string
 		for i := range 2 * keys {

@@ -15,7 +15,10 @@ import (
 	"flotilla/internal/testutil/agetest"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/local"
 	"flotilla/server/backup/internal/records"
+	"flotilla/server/backup/internal/timeline"
 )
 
 func TestAnEncryptedSectionNamesItsLastCommand(t *testing.T) {
@@ -36,10 +39,10 @@ func TestAnEncryptedSectionNamesItsLastCommand(t *testing.T) {
 			w := records.ObjectWriter{Out: &stored, Recipients: []age.Recipient{recipient, recipient}}
 			check(t, w.AddSmall(sampleExtent, records.Ties{Last: want}, []byte("content")))
 			check(t, w.Close())
-			p := piece{Extent: sampleExtent, object: bucket.Object{Key: "object", Size: int64(stored.Len())}}
-			check(t, b.Put(t.Context(), p.object.Key, bytes.NewReader(stored.Bytes())))
+			p := contents.Piece{Extent: sampleExtent, Object: bucket.Object{Key: "object", Size: int64(stored.Len())}}
+			check(t, b.Put(t.Context(), p.Object.Key, bytes.NewReader(stored.Bytes())))
 
-			if got, _, err := NewReader(b, wire.ClusterID{}).readStanza(t.Context(), p); got != want || err != nil {
+			if got, _, err := contents.NewReader(b, wire.ClusterID{}).ReadStanza(t.Context(), p); got != want || err != nil {
 				t.Errorf("the stanza has %+v, want %+v: %v", got, want, err)
 			}
 			section := w.Index.Sections[0]
@@ -63,14 +66,14 @@ func TestAnotherCommandOfAlmostTheSameTimeIsAFork(t *testing.T) {
 		c.configure(catalog.Backup{Recipients: []string{key.Recipient().String()}})
 		c.apply(g, put("k", "v", 0))
 		s := c.nodes[1]
-		index, revision := s.keyspaces.Store().Lookup(g).Latest()
-		ours := idOf(s.commandAt(g, index))
-		to, err := s.open(s.host.View().Backup())
+		index, revision := s.Keyspaces.Store().Lookup(g).Latest()
+		ours := local.IDOf(s.CommandAt(g, index))
+		to, err := s.Open(s.Host.View().Backup())
 		check(t, err)
-		defer to.close()
-		c.wait(2 * shipInterval)
+		defer to.Close()
+		c.wait(2 * contents.ShipInterval)
 
-		for want, theirs := range map[pieceVerdict]int64{pieceAccepted: ours.Time, pieceDiffersFromLog: ours.Time - 900} {
+		for want, theirs := range map[timeline.PieceVerdict]int64{timeline.PieceAccepted: ours.Time, timeline.PieceDiffersFromLog: ours.Time - 900} {
 			end := records.Extent{
 				Kind:     records.KindChanges,
 				Group:    g,
@@ -81,12 +84,12 @@ func TestAnotherCommandOfAlmostTheSameTimeIsAFork(t *testing.T) {
 				First:    theirs - 100,
 				Last:     theirs - 100,
 			}
-			check(t, to.putPiece(t.Context(), end, func(w *records.ObjectWriter) error {
+			check(t, to.PutPiece(t.Context(), end, func(w *records.ObjectWriter) error {
 				last := records.CommandID{Index: index, Term: ours.Term, Time: theirs}
 				return w.AddSmall(end, records.Ties{Last: last}, []byte("unread"))
 			}))
-			stored := &storedEnds{node: s.Node, target: to, ctx: t.Context()}
-			if got := s.forkCheck.verifier.judgeLastEntry(unverifiedPiece{end, time.Now().UnixMilli()}, stored); got != want {
+			stored := &timeline.StoredEnds{Node: s.Node, Target: to, Ctx: t.Context()}
+			if got := s.ForkCheck.Verifier.JudgeLastEntry(timeline.UnverifiedPiece{Last: end, StartedAt: time.Now().UnixMilli()}, stored); got != want {
 				t.Errorf("the verdict is %d, want %d", got, want)
 			}
 		}

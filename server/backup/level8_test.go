@@ -14,6 +14,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/format/stage"
 	"flotilla/server/backup/bucket"
+	"flotilla/server/backup/internal/contents"
 )
 
 // The folders in testdata/level8 have backups of one simulated node that ran at upgrade level 8, at
@@ -34,7 +35,7 @@ func level8Backup(t *testing.T, story string) (c *cluster, facts level8Facts) {
 	text, err := os.ReadFile(filepath.Join(dir, "facts.json"))
 	check(t, err)
 	check(t, json.Unmarshal(text, &facts))
-	c = &cluster{t: t, source: Source{Location: bucket.Location{URL: t.TempDir()}, TempDir: t.TempDir()}}
+	c = &cluster{t: t, source: contents.Source{Location: bucket.Location{URL: t.TempDir()}, TempDir: t.TempDir()}}
 	check(t, os.CopyFS(c.source.URL, os.DirFS(filepath.Join(dir, "bucket"))))
 	return c, facts
 }
@@ -63,7 +64,7 @@ func TestTrustWithoutATenurePassesToNoOtherTenant(t *testing.T) {
 	c.expectTrust(facts.Groups[1])
 	c.expectTrust(facts.Groups[2], catalog.Authority(facts.CAs[2]))
 
-	planned := c.plannedAt(facts.At).catalog
+	planned := c.plannedAt(facts.At).Catalog
 	owner, exists := planned.Keyspace("a")
 	if g, _ := planned.FindGroup(owner); !exists || len(g.Access.Authorities) > 0 {
 		t.Errorf("a restore of the cluster gives the name to group %d, with %d CAs", owner, len(g.Access.Authorities))
@@ -83,7 +84,7 @@ func TestDeletionsThatHaveWaitedOrderOwnersAgainstTheClocks(t *testing.T) {
 func TestClusterRestoreTakesNoOtherTenantsData(t *testing.T) {
 	c, facts := level8Backup(t, "kept")
 	second := facts.Groups[1]
-	if k := c.plannedAt(facts.At).keyspaces[second]; k == nil || k.history.id().Group != second {
+	if k := c.plannedAt(facts.At).Keyspaces[second]; k == nil || k.History.ID().Group != second {
 		t.Errorf("group %d would come from %+v", second, k)
 	}
 }

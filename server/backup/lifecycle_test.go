@@ -14,6 +14,9 @@ import (
 	"github.com/minio/minio-go/v7/pkg/lifecycle"
 
 	"flotilla/internal/testutil/s3test"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/local"
+	"flotilla/server/backup/internal/ship"
 	"flotilla/server/backup/internal/storage"
 )
 
@@ -70,16 +73,16 @@ func TestAuditTellsTheTruthUnderLifecycleRules(t *testing.T) {
 					"large": c.apply(c.create("large"), put("k", string(noise), 0)),
 					"small": c.apply(c.create("small"), put("k", "v", 0)),
 				}
-				c.configureS3(DefaultKeep)
+				c.configureS3(local.DefaultKeep)
 				c.sort()
 				c.auditNow()
 				c.wait(time.Second)
 				x.bucket.Pass(100)
 
 				restorable := map[string]bool{}
-				if r, err := Open(t.Context(), c.source); err == nil {
+				if r, err := contents.Open(t.Context(), c.source); err == nil {
 					for name := range want {
-						s, err := r.Restore(t.Context(), name, Moment{})
+						s, err := r.Restore(t.Context(), name, contents.Moment{})
 						restorable[name] = err == nil && s.Close() == nil
 					}
 					r.Close()
@@ -90,19 +93,19 @@ func TestAuditTellsTheTruthUnderLifecycleRules(t *testing.T) {
 					t.Errorf("status has %v", c.findings())
 				}
 				for name := range want {
-					g, _ := c.nodes[1].host.View().Keyspace(name)
-					whole := !c.nodes[1].reporter.keyspaceStatus(g).Whole.Before(struck.Truncate(time.Millisecond))
+					g, _ := c.nodes[1].Host.View().Keyspace(name)
+					whole := !c.nodes[1].Reporter.KeyspaceStatus(g).Whole.Before(struck.Truncate(time.Millisecond))
 					if whole != restorable[name] || whole == strings.Contains(x.lost, name) {
 						t.Errorf("%s is called whole: %v, and could be restored: %v", name, whole, restorable[name])
 					}
 				}
 
-				c.wait(2 * shipInterval)
+				c.wait(2 * contents.ShipInterval)
 				found := c.auditNow()
 				for name, state := range want {
-					c.expect(name, Moment{}, state)
+					c.expect(name, contents.Moment{}, state)
 				}
-				_, next, _ := c.nodes[1].audits.lifecycle.Load().describe()
+				_, next, _ := c.nodes[1].Audits.Lifecycle.Load().Describe()
 				if next.Name != x.warns || len(found) != min(len(x.warns), 1) {
 					t.Errorf("after the refill, status has %v with %+v", found, next)
 				}
@@ -130,20 +133,20 @@ func TestAnArchivedPackHoldsNothingUp(t *testing.T) {
 		bucket := &s3test.Lifecycle{Rules: rules, HideRules: true}
 		c.startWithS3(bucket.Serve)
 		want := c.apply(c.create("a"), put("k", "v", 0))
-		c.configureS3(DefaultKeep)
+		c.configureS3(local.DefaultKeep)
 		bucket.Pass(30)
 
 		began := time.Now()
-		if _, err := c.restored("a", Moment{}); !errors.Is(err, storage.ErrArchived) || time.Since(began) > time.Second {
+		if _, err := c.restored("a", contents.Moment{}); !errors.Is(err, storage.ErrArchived) || time.Since(began) > time.Second {
 			t.Errorf("after %v: %v", time.Since(began), err)
 		}
 		c.auditNow()
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		c.sort()
 		if found := c.auditNow(); !slices.Equal(found, []string{"backup_lifecycle"}) {
 			t.Errorf("status has %v", found)
 		}
-		c.expect("a", Moment{}, want)
+		c.expect("a", contents.Moment{}, want)
 	})
 }
 
@@ -155,12 +158,12 @@ func TestAnArchivedPackOutlastsTheRetention(t *testing.T) {
 		bucket := &s3test.Lifecycle{Rules: rules, HideRules: true}
 		c.startWithS3(bucket.Serve)
 		c.apply(c.create("a"), put("k", "v", 0))
-		c.configureS3(DefaultKeep)
+		c.configureS3(local.DefaultKeep)
 		bucket.Pass(30)
 
 		target := c.openTarget()
 		packs := func() (keys []string) {
-			for o, err := range target.bucket.List(t.Context(), target.timelineID.String()+"/packs/") {
+			for o, err := range target.Bucket.List(t.Context(), target.TimelineID.String()+"/packs/") {
 				check(t, err)
 				keys = append(keys, o.Key)
 			}
@@ -172,8 +175,8 @@ func TestAnArchivedPackOutlastsTheRetention(t *testing.T) {
 		}
 
 		c.wait(2 * time.Second)
-		target.settings.KeepSeconds = 1
-		c.retry(func(ctx context.Context, s *Shipper) error { return s.sorter.sortPacks(ctx, target) })
+		target.Settings.KeepSeconds = 1
+		c.retry(func(ctx context.Context, s *ship.Shipper) error { return s.Sorter.SortPacks(ctx, target) })
 		if left := packs(); !slices.Contains(left, archived[0]) {
 			t.Errorf("of the archived packs %v, sorting has left %v", archived, left)
 		}

@@ -4,7 +4,6 @@ package backup
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -20,7 +19,7 @@ import (
 	"flotilla/internal/format/state"
 	"flotilla/internal/inside"
 	"flotilla/server/backup/bucket"
-	"flotilla/server/backup/internal/records"
+	"flotilla/server/backup/internal/contents"
 )
 
 func TestAFollowerIsRestoredToARevisionInsideOneCommand(t *testing.T) {
@@ -28,9 +27,9 @@ func TestAFollowerIsRestoredToARevisionInsideOneCommand(t *testing.T) {
 		c.create("source")
 		s, ctx := c.nodes[1], t.Context()
 		var snapshot bytes.Buffer
-		_, err := s.host.Admin().ExportKeyspace(ctx, "source", &snapshot)
+		_, err := s.Host.Admin().ExportKeyspace(ctx, "source", &snapshot)
 		check(t, err)
-		made, err := s.keyspaces.Lifecycle().ImportLinked(
+		made, err := s.Keyspaces.Lifecycle().ImportLinked(
 			ctx,
 			"copy",
 			&snapshot,
@@ -49,15 +48,15 @@ func TestAFollowerIsRestoredToARevisionInsideOneCommand(t *testing.T) {
 				false,
 			)
 			if revision%5 == 0 {
-				replica, _ := s.host.Replica(made.Group)
-				_, err := s.keyspaces.Replay(ctx, made.Group, replica.Term, e.Flush()...)
+				replica, _ := s.Host.Replica(made.Group)
+				_, err := s.Keyspaces.Replay(ctx, made.Group, replica.Term, e.Flush()...)
 				check(t, err)
 			}
 		}
 
 		c.wait(20 * time.Second)
 		for _, revision := range []int64{3, 5, 8, 10} {
-			state, err := c.reader().Restore(ctx, "copy", Moment{Revision: revision})
+			state, err := c.reader().Restore(ctx, "copy", contents.Moment{Revision: revision})
 			check(t, err)
 			if state.Revision != revision || state.Latest != (revision == 10) {
 				t.Errorf("revision %d, latest %t; want %d", state.Revision, state.Latest, revision)
@@ -83,7 +82,7 @@ func (c *cluster) importFollower(name string, revision int64) flotilla.GroupID {
 		c.t,
 		state.NewWriter(&saved, state.Head{Revision: revision, Compacted: -1, Link: string(l.Append(nil))}).Close(),
 	)
-	g, err := inside.Admin(c.nodes[1].host).ImportKeyspaceOf(c.t.Context(), name, catalog.Provenance{}, &saved)
+	g, err := inside.Admin(c.nodes[1].Host).ImportKeyspaceOf(c.t.Context(), name, catalog.Provenance{}, &saved)
 	check(c.t, err)
 	return g.Group
 }
@@ -98,49 +97,16 @@ func TestPromotionToALongRevisionIsNoSecondHistory(t *testing.T) {
 			g := c.importFollower(name, x.from)
 			c.configure(catalog.Backup{})
 			promoted := c.apply(g, linkwire.Change{Step: linkwire.Promote, Attempt: 9, Bump: x.bump}.Command())
-			c.wait(shipInterval)
+			c.wait(contents.ShipInterval)
 			written := c.apply(g, put("k", "after", 0))
-			c.wait(shipInterval)
-			c.expect(name, Moment{Time: promoted.time}, promoted)
-			c.expect(name, Moment{}, written)
+			c.wait(contents.ShipInterval)
+			c.expect(name, contents.Moment{Time: promoted.time}, promoted)
+			c.expect(name, contents.Moment{}, written)
 			if written.revision != x.from+x.bump+1 {
 				t.Errorf("%s is at revision %d", name, written.revision)
 			}
 		}
 	})
-}
-
-func TestNamesOfOneHistoryAndOfTwo(t *testing.T) {
-	const now = 1_800_000_000_000
-	const clock, micros = 6e12, now * 1000
-	base := func(to flotilla.Index, revision int64) piece {
-		return piece{Kind: records.KindBase, To: to, Revision: revision, Last: now}
-	}
-	changes := func(from, to flotilla.Index, revision int64) piece {
-		return piece{
-			Kind:     records.KindChanges,
-			From:     from,
-			To:       to,
-			Revision: revision,
-			Last:     now,
-		}
-	}
-	for name, x := range map[string]struct {
-		pieces []piece
-		mixed  bool
-	}{
-		"a backlog is named too low":   {[]piece{base(1, 5), base(8, clock), changes(1, 9, 5), changes(9, 12, 5), changes(12, 13, clock+9)}, false},
-		"a bump in a gap":              {[]piece{base(1, 5), base(8, 2e14)}, false},
-		"a long revision across a gap": {[]piece{base(1, micros-1234e8-5e8), base(8, micros)}, false},
-		"a restore by 0.3 after a gap": {[]piece{base(1, 5), base(8, micros)}, true},
-		"the first history is longer":  {[]piece{base(1, 5), base(8, clock), changes(9, 12, 7)}, true},
-		"it falls below the jump":      {[]piece{base(1, 5), base(8, clock), changes(1, 9, 4)}, true},
-	} {
-		err := new(Reader).checkRevisions(t.Context(), &History{x.pieces})
-		if errors.Is(err, ErrMixed) != x.mixed {
-			t.Errorf("%s: %v", name, err)
-		}
-	}
 }
 
 // Version 0.4 has written this backup of two standbys that it promoted, and refuses it as mixed.
@@ -150,7 +116,7 @@ func TestBackupOfAFailoverByVersion04(t *testing.T) {
 	dir := filepath.Join("testdata", "promoted-0.4")
 	moments, err := os.ReadFile(filepath.Join(dir, "moments"))
 	check(t, err)
-	c := &cluster{t: t, source: Source{Location: bucket.Location{URL: t.TempDir()}, TempDir: t.TempDir()}}
+	c := &cluster{t: t, source: contents.Source{Location: bucket.Location{URL: t.TempDir()}, TempDir: t.TempDir()}}
 	check(t, os.CopyFS(c.source.URL, os.DirFS(filepath.Join(dir, "bucket"))))
 	for line := range strings.Lines(string(moments)) {
 		var name, phase string
@@ -159,9 +125,9 @@ func TestBackupOfAFailoverByVersion04(t *testing.T) {
 		_, err := fmt.Sscanf(line, "%s %s %d %d %x", &name, &phase, &millis, &revision, &sum)
 		check(t, err)
 		want := recordedState{revision: revision, sum: [32]byte(sum)}
-		c.expect(name, Moment{Time: time.UnixMilli(millis)}, want)
+		c.expect(name, contents.Moment{Time: time.UnixMilli(millis)}, want)
 		if phase == "latest" {
-			c.expect(name, Moment{}, want)
+			c.expect(name, contents.Moment{}, want)
 		}
 	}
 

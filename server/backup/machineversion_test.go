@@ -11,6 +11,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/server/backup/internal/contents"
 )
 
 func TestSnapshotRaisesTheMachineVersionOfAnOlderCatalog(t *testing.T) {
@@ -22,9 +23,9 @@ func TestSnapshotRaisesTheMachineVersionOfAnOlderCatalog(t *testing.T) {
 		c.change = func(cfg *flotilla.Config) { cfg.MachineVersion = 2 }
 		c.start(1)
 		s := c.nodes[1]
-		check(t, s.host.WaitReady(ctx))
-		check(t, s.host.Admin().FinalizeUpgrade(ctx))
-		_, err := s.saver.saveGroup(ctx, c.openTarget(), 1)
+		check(t, s.Host.WaitReady(ctx))
+		check(t, s.Host.Admin().FinalizeUpgrade(ctx))
+		_, err := s.Saver.SaveGroup(ctx, c.openTarget(), 1)
 		check(t, err)
 		c.killAll()
 		// The cluster is lost before its catalog is saved again.
@@ -48,22 +49,22 @@ func TestRestoreRefusesALaterSnapshotOfANewerMachineVersion(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		ctx := t.Context()
 		c.configure(catalog.Backup{})
-		p, err := c.reader().planCluster(ctx, time.Time{}, nil)
+		p, err := c.reader().PlanCluster(ctx, time.Time{}, nil)
 		check(t, err)
-		clear(p.held) // The snapshot is too large to hold.
+		clear(p.Held) // The snapshot is too large to hold.
 
 		// The cluster is upgraded during the restore, and the retention removes the snapshot.
 		planned := c.files("groups/1/*")
 		c.kill(1)
 		c.change = func(cfg *flotilla.Config) { cfg.MachineVersion = 2 }
 		c.start(1)
-		check(t, c.nodes[1].host.WaitReady(ctx))
-		check(t, c.nodes[1].host.Admin().FinalizeUpgrade(ctx))
+		check(t, c.nodes[1].Host.WaitReady(ctx))
+		check(t, c.nodes[1].Host.Admin().FinalizeUpgrade(ctx))
 		c.saveAgain()
 		c.remove(planned...)
-		_, err = p.openSnapshot(ctx, p.snapshots[1])
-		if !errors.Is(err, errUpgradedMeanwhile) {
-			t.Errorf("under a catalog with %+v, a state of version 2 gives %v", p.catalog.Machine(), err)
+		_, err = p.OpenSnapshot(ctx, p.Snapshots[1])
+		if !errors.Is(err, contents.ErrUpgradedMeanwhile) {
+			t.Errorf("under a catalog with %+v, a state of version 2 gives %v", p.Catalog.Machine(), err)
 		}
 
 		again, err := c.reader().Saved(ctx, time.Time{})

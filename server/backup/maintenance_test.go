@@ -4,68 +4,41 @@ package backup
 
 import (
 	"errors"
-	"slices"
 	"testing"
 	"time"
 
 	"flotilla"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/local"
 	"flotilla/server/backup/internal/records"
+	"flotilla/server/backup/internal/ship"
 )
-
-// A clone of the disks ships other commands for the same log indexes. If the sorting dropped one of
-// the two, a restore could give the clone's writes without a word.
-func TestSortingKeepsCoveredChangesOfAnotherTime(t *testing.T) {
-	changes := func(from, to flotilla.Index, first, last int64) records.LocatedSection {
-		e := records.Extent{Kind: records.KindChanges, Name: "a", From: from, To: to, First: first, Last: last}
-		return records.LocatedSection{Extent: e}
-	}
-	before, covering, after := changes(0, 10, 100, 200), changes(10, 20, 300, 400), changes(20, 30, 700, 800)
-	for name, c := range map[string]struct {
-		covered records.LocatedSection
-		isKept  bool
-	}{
-		"shipped again":             {changes(10, 20, 300, 400), false},
-		"a part is shipped again":   {changes(15, 20, 400, 400), false},
-		"the same indexes, later":   {changes(10, 20, 500, 600), true},
-		"some of the indexes, late": {changes(12, 15, 500, 600), true},
-	} {
-		want := [][]records.LocatedSection{{before, covering, after}}
-		if c.isKept {
-			// Within a longer object, the times of the two would not be apart.
-			want = [][]records.LocatedSection{{before}, {covering}, {after}, {c.covered}}
-		}
-		got := runsOf([]records.LocatedSection{after, c.covered, covering, c.covered, before})
-		if !slices.EqualFunc(got, want, slices.Equal) {
-			t.Errorf("%s: the objects are %v, want %v", name, got, want)
-		}
-	}
-}
 
 func TestMixedHistoriesAreStillRefusedAfterASorting(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")
 		for _, key := range []string{"earlier", "k"} {
 			c.apply(g, put(key, "of the original", 0))
-			c.wait(2 * shipInterval)
+			c.wait(2 * contents.ShipInterval)
 		}
 
 		r := c.reader()
 		histories, err := historiesNamed(t.Context(), r, "a")
 		check(t, err)
-		changes := histories[0].ofKind(records.KindChanges)
+		changes := histories[0].OfKind(records.KindChanges)
 		e := changes[len(changes)-1].Extent
-		content := encodeChanges(&e, []flotilla.Command{{Index: e.To, Term: 1, Data: put("k", "of the clone", 0)}}, nil)
-		to := &target{bucket: r.bucket, timelineID: r.timelineID}
-		key := records.PackKey(to.timelineID, 1, time.Now())
-		check(t, putObject(t.Context(), to.bucket, key, to.writer(), func(w *records.ObjectWriter) error {
+		content := ship.EncodeChanges(&e, []flotilla.Command{{Index: e.To, Term: 1, Data: put("k", "of the clone", 0)}}, nil)
+		to := &local.Target{Bucket: r.Bucket, TimelineID: r.TimelineID}
+		key := records.PackKey(to.TimelineID, 1, time.Now())
+		check(t, contents.PutObject(t.Context(), to.Bucket, key, to.Writer(), func(w *records.ObjectWriter) error {
 			return w.AddSmall(e, records.Ties{}, content)
 		}))
 
-		c.wait(shipInterval)
+		c.wait(contents.ShipInterval)
 		c.apply(g, put("later", "of the original", 0))
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		c.sort()
-		if _, err := c.restored("a", Moment{}); !errors.Is(err, ErrMixed) {
+		if _, err := c.restored("a", contents.Moment{}); !errors.Is(err, contents.ErrMixed) {
 			t.Errorf("the restore ends with %v", err)
 		}
 	})

@@ -11,6 +11,8 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/testutil/sparse"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/local"
 	"flotilla/server/backup/internal/records"
 )
 
@@ -19,12 +21,12 @@ import (
 func TestLostMarkerStartsAnAudit(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")
-		c.wait(sortInterval)
+		c.wait(local.SortInterval)
 		c.remove(c.files("*")...)
 		check(t, os.RemoveAll(filepath.Join(c.source.URL, records.ClustersFolder)))
 		last := c.apply(g, put("k", "1", 0))
-		c.wait(markerCheckInterval + time.Minute)
-		c.expect("a", Moment{}, last)
+		c.wait(local.MarkerCheckInterval + time.Minute)
+		c.expect("a", contents.Moment{}, last)
 	})
 }
 
@@ -32,7 +34,7 @@ func TestLostMarkerStartsAnAudit(t *testing.T) {
 // it is the successor.
 func TestLatestTimelineIsFoundAcrossClusterIDs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		source := Source{Location: newCluster(t, 1).source.Location, Timeline: LatestTimeline}
+		source := contents.Source{Location: newCluster(t, 1).source.Location, Timeline: contents.LatestTimeline}
 		for _, value := range []string{"old", "new"} {
 			func() {
 				c := newCluster(t, 1)
@@ -41,7 +43,7 @@ func TestLatestTimelineIsFoundAcrossClusterIDs(t *testing.T) {
 				c.startAll()
 				last := c.apply(c.create("a"), put("k", value, 0))
 				c.configure(catalog.Backup{})
-				c.expect("a", Moment{}, last)
+				c.expect("a", contents.Moment{}, last)
 			}()
 			time.Sleep(time.Hour)
 		}
@@ -53,11 +55,11 @@ func TestStoppedBackupForgetsItsErrors(t *testing.T) {
 		g := c.createBackedUp("a")
 		c.setBucketUp(false)
 		c.apply(g, put("k", "1", 0))
-		c.wait(3 * shipInterval)
-		failing := c.nodes[1].workErrors.any()
-		check(t, c.nodes[1].stopper.ForceStop(t.Context()))
-		c.wait(3 * shipInterval)
-		if !failing || c.nodes[1].workErrors.any() {
+		c.wait(3 * contents.ShipInterval)
+		failing := c.nodes[1].WorkErrors.Any()
+		check(t, c.nodes[1].Stopper.ForceStop(t.Context()))
+		c.wait(3 * contents.ShipInterval)
+		if !failing || c.nodes[1].WorkErrors.Any() {
 			t.Errorf("failing before the stop: %v, and after it: %v", failing, c.findings())
 		}
 	})
@@ -79,7 +81,7 @@ func TestRevertedCatalogBeginsANewTimeline(t *testing.T) {
 		c.killAll()
 		c.replaceDisks(image)
 		c.startAll()
-		c.wait(6 * shipInterval)
+		c.wait(6 * contents.ShipInterval)
 		c.timelines(2)
 	})
 }

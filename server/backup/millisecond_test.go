@@ -4,6 +4,8 @@ import (
 	"errors"
 	"testing"
 	"time"
+
+	"flotilla/server/backup/internal/contents"
 )
 
 func TestATimeWithinTheMillisecondOfAWriteIsRefused(t *testing.T) {
@@ -13,34 +15,34 @@ func TestATimeWithinTheMillisecondOfAWriteIsRefused(t *testing.T) {
 		c.apply(g, put("k", "within", 0))
 		c.putAndShip(g, "after")
 		since := time.Unix(1, 0)
-		_, times, err := c.history(KeyQuery{Since: since})
+		_, times, err := c.history(contents.KeyQuery{Since: since})
 		check(t, err)
 		began, written := times[0], times[2]
 		const half = 500 * time.Microsecond
 
 		c.source.ExactTimes = true
 		for at, want := range map[time.Time]int64{written: 3, written.Add(-half): 2, written.Add(3 * half): 3} {
-			s, err := c.reader().Restore(t.Context(), "a", Moment{Time: at})
+			s, err := c.reader().Restore(t.Context(), "a", contents.Moment{Time: at})
 			check(t, err)
 			check(t, s.Close())
-			if h := c.summary(KeyQuery{Since: since, Until: at}); s.Revision != want || h.Revision != want {
+			if h := c.summary(contents.KeyQuery{Since: since, Until: at}); s.Revision != want || h.Revision != want {
 				t.Errorf("at %v: restored revision %d, and listed up to %d, want %d", at, s.Revision, h.Revision, want)
 			}
 		}
 
 		expectRefusal := func(err error, before, after int64) {
 			t.Helper()
-			if e, ok := errors.AsType[*MillisecondError](err); !ok || e.Before != before || e.After != after {
+			if e, ok := errors.AsType[*contents.MillisecondError](err); !ok || e.Before != before || e.After != after {
 				t.Errorf("got %v, want a refusal with the revisions %d and %d", err, before, after)
 			}
 		}
-		_, err = c.reader().Restore(t.Context(), "a", Moment{Time: written.Add(half)})
+		_, err = c.reader().Restore(t.Context(), "a", contents.Moment{Time: written.Add(half)})
 		expectRefusal(err, 2, 3)
-		_, err = c.keyHistory(KeyQuery{Since: since, Until: written.Add(half)})
+		_, err = c.keyHistory(contents.KeyQuery{Since: since, Until: written.Add(half)})
 		expectRefusal(err, 2, 3)
-		_, err = c.reader().Restore(t.Context(), "a", Moment{Time: began.Add(half)})
+		_, err = c.reader().Restore(t.Context(), "a", contents.Moment{Time: began.Add(half)})
 		expectRefusal(err, 0, 1)
-		if h := c.summary(KeyQuery{Since: written.Add(half)}); h.Changes != 2 || h.AtSince != 1 {
+		if h := c.summary(contents.KeyQuery{Since: written.Add(half)}); h.Changes != 2 || h.AtSince != 1 {
 			t.Errorf("since that time: %d changes, of which %d share its millisecond", h.Changes, h.AtSince)
 		}
 	})

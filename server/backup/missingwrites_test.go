@@ -18,13 +18,17 @@ import (
 	"flotilla/internal/inside"
 	"flotilla/internal/testutil/sparse"
 	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/local"
+	"flotilla/server/backup/internal/ship"
+	"flotilla/server/backup/internal/timeline"
 )
 
 // expectMissingWrites checks the names that the cluster lists, and that it warns once if there are
 // any.
 func (c *cluster) expectMissingWrites(want ...string) []ops.MissingWrites {
 	c.t.Helper()
-	c.wait(4 * shipInterval)
+	c.wait(4 * contents.ShipInterval)
 	var wantFindings []string
 	if len(want) > 0 {
 		wantFindings = []string{"backup_left_behind"}
@@ -33,7 +37,7 @@ func (c *cluster) expectMissingWrites(want ...string) []ops.MissingWrites {
 		c.t.Errorf("the findings are %v, want %v", got, wantFindings)
 	}
 
-	list := c.callMissingWrites(missingWritesCall{})
+	list := c.callMissingWrites(timeline.MissingWritesCall{})
 	var names []string
 	for _, k := range list {
 		names = append(names, k.Keyspace)
@@ -44,10 +48,10 @@ func (c *cluster) expectMissingWrites(want ...string) []ops.MissingWrites {
 	return list
 }
 
-func (c *cluster) callMissingWrites(q missingWritesCall) (list []ops.MissingWrites) {
+func (c *cluster) callMissingWrites(q timeline.MissingWritesCall) (list []ops.MissingWrites) {
 	c.t.Helper()
-	c.retry(func(ctx context.Context, s *Shipper) error {
-		reply, err := s.missingWrites.callMissingWrites(ctx, q)
+	c.retry(func(ctx context.Context, s *ship.Shipper) error {
+		reply, err := s.MissingWrites.CallMissingWrites(ctx, q)
 		list = reply.Keyspaces
 		return err
 	})
@@ -65,7 +69,7 @@ func (c *cluster) image() string {
 
 // revert lets the nodes ship, and then starts them from image.
 func (c *cluster) revert(image string) {
-	c.wait(2 * shipInterval)
+	c.wait(2 * contents.ShipInterval)
 	c.killAll()
 	c.replaceDisks(image)
 	c.startAll()
@@ -78,11 +82,11 @@ func (c *cluster) loseWrites(b catalog.Backup) (present string) {
 	c.apply(idle, put("k", "before the backup", 0))
 	c.configure(b)
 	c.apply(a, put("k", "old", 0))
-	c.wait(2 * shipInterval)
+	c.wait(2 * contents.ShipInterval)
 	old := c.image()
 	c.apply(a, put("k", "lost", 0))
 	c.apply(c.create("newcomer"), put("k", "lost", 0))
-	c.wait(2 * shipInterval)
+	c.wait(2 * contents.ShipInterval)
 	present = c.image()
 
 	c.setBucketUp(false)
@@ -91,18 +95,18 @@ func (c *cluster) loseWrites(b catalog.Backup) (present string) {
 	c.apply(a, put("k", "new", 0))
 	c.apply(idle, put("k", "new", 0))
 	c.setBucketUp(true)
-	c.wait(4 * shipInterval)
+	c.wait(4 * contents.ShipInterval)
 	return present
 }
 
 func TestRevertedWritesAreReportedUntilTheyAreSettled(t *testing.T) {
 	withAndWithoutEncryption(t, func(t *testing.T, c *cluster, b catalog.Backup) {
 		c.loseWrites(b)
-		timeline := c.timelines(2)[0].ID
+		earlier := c.timelines(2)[0].ID
 		list := c.expectMissingWrites("a", "newcomer")
 		for i, want := range []string{
-			fmt.Sprintf("flotilla keyspace restore a --life %s --as a-%.8s", timeline, timeline),
-			"flotilla keyspace restore newcomer --life " + timeline,
+			fmt.Sprintf("flotilla keyspace restore a --life %s --as a-%.8s", earlier, earlier),
+			"flotilla keyspace restore newcomer --life " + earlier,
 		} {
 			if got := list[i].Command().String(); got != want {
 				t.Errorf("the advice is %q, want %q", got, want)
@@ -110,13 +114,13 @@ func TestRevertedWritesAreReportedUntilTheyAreSettled(t *testing.T) {
 		}
 
 		// A restore of an earlier state of a, or of another keyspace of its name, settles nothing.
-		a, _ := c.nodes[1].host.View().Keyspace("a")
-		c.callMissingWrites(missingWritesCall{ops.MissingWritesRequest{Keyspace: "a", Group: a, Revision: list[0].Revision - 1}, true})
-		c.callMissingWrites(missingWritesCall{ops.MissingWritesRequest{Keyspace: "a", Group: a + 9, Revision: list[0].Revision}, true})
-		c.callMissingWrites(missingWritesCall{ops.MissingWritesRequest{Keyspace: "newcomer"}, true})
+		a, _ := c.nodes[1].Host.View().Keyspace("a")
+		c.callMissingWrites(timeline.MissingWritesCall{Selection: ops.MissingWritesRequest{Keyspace: "a", Group: a, Revision: list[0].Revision - 1}, Settles: true})
+		c.callMissingWrites(timeline.MissingWritesCall{Selection: ops.MissingWritesRequest{Keyspace: "a", Group: a + 9, Revision: list[0].Revision}, Settles: true})
+		c.callMissingWrites(timeline.MissingWritesCall{Selection: ops.MissingWritesRequest{Keyspace: "newcomer"}, Settles: true})
 		var leader flotilla.NodeID
 		for id, s := range c.nodes {
-			if s.leads(wire.MetadataGroup) {
+			if s.Leads(wire.MetadataGroup) {
 				leader = id
 			}
 		}
@@ -125,7 +129,7 @@ func TestRevertedWritesAreReportedUntilTheyAreSettled(t *testing.T) {
 		c.killAll()
 		c.startAll()
 		c.expectMissingWrites("a")
-		c.callMissingWrites(missingWritesCall{Settles: true})
+		c.callMissingWrites(timeline.MissingWritesCall{Settles: true})
 		c.expectMissingWrites()
 	})
 }
@@ -136,7 +140,7 @@ func TestMissingWritesOutlastTheRetentionButNotAPurge(t *testing.T) {
 		c.wait(3 * time.Minute)
 		list := c.expectMissingWrites("a", "newcomer")
 		c.source.Timeline = list[0].Timeline
-		if got, err := c.restored("a", Moment{}); err != nil || got.revision != list[0].Revision {
+		if got, err := c.restored("a", contents.Moment{}); err != nil || got.revision != list[0].Revision {
 			t.Fatalf("the earlier life has revision %d, and not %d: %v", got.revision, list[0].Revision, err)
 		}
 
@@ -174,7 +178,7 @@ func TestTheRightDisksEndTheWarningAboutTheirTimeline(t *testing.T) {
 		present := c.loseWrites(catalog.Backup{})
 		c.expectMissingWrites("a", "newcomer")
 		c.revert(present)
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		between := c.timelines(3)[1].ID
 		for _, k := range c.expectMissingWrites("a", "idle") {
 			if k.Timeline != between {
@@ -189,8 +193,8 @@ func TestARevertThatLosesOnlyTheCatalogIsReported(t *testing.T) {
 		c.apply(c.createBackedUp("a"), put("k", "v", 0))
 		old := c.image()
 		for i := range 5 {
-			c.retry(func(ctx context.Context, s *Shipper) error {
-				return inside.Admin(s.host).SetKeyspaceOpen(ctx, "a", i%2 == 0)
+			c.retry(func(ctx context.Context, s *ship.Shipper) error {
+				return inside.Admin(s.Host).SetKeyspaceOpen(ctx, "a", i%2 == 0)
 			})
 		}
 		c.revert(old)
@@ -212,7 +216,7 @@ func TestMovingTheBackupAndBackRaisesNoWarning(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g, first := c.createBackedUp("a"), c.source.URL
 		c.apply(g, put("k", "first", 0))
-		c.wait(shipInterval)
+		c.wait(contents.ShipInterval)
 		c.source.URL = t.TempDir()
 		c.configure(catalog.Backup{})
 		c.apply(g, put("k", "second", 0))
@@ -232,7 +236,7 @@ func TestRevertIsNoticedAfterASecondRestart(t *testing.T) {
 		for range 3 {
 			c.apply(g, put("k", "lost", 0))
 		}
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		c.setBucketUp(false)
 		c.revert(old)
 		for range 6 {
@@ -241,7 +245,7 @@ func TestRevertIsNoticedAfterASecondRestart(t *testing.T) {
 		c.killAll()
 		c.setBucketUp(true)
 		c.startAll()
-		c.wait(4 * shipInterval)
+		c.wait(4 * contents.ShipInterval)
 		c.timelines(2)
 		c.expectMissingWrites("a")
 	})
@@ -258,8 +262,8 @@ func TestMissingWritesThatCannotBeStoredFollowAMove(t *testing.T) {
 			check(t, os.MkdirAll(filepath.Join(folder, "lacking", "blocked"), 0o700))
 		}
 		c.startAll()
-		c.wait(4 * shipInterval)
-		if c.nodes[1].workErrors.first(workMissingWrites) == "" {
+		c.wait(4 * contents.ShipInterval)
+		if c.nodes[1].WorkErrors.First(local.WorkMissingWrites) == "" {
 			t.Fatal("the record was stored")
 		}
 		c.moveBackup()

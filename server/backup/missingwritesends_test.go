@@ -16,15 +16,17 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/testutil/admintest"
 	"flotilla/kv"
-	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/local"
 	"flotilla/server/backup/internal/records"
+	"flotilla/server/backup/internal/ship"
 )
 
 // setAside frees a name, and keeps its keyspace for good.
 func (c *cluster) setAside(name string) {
 	c.t.Helper()
-	c.retry(func(ctx context.Context, s *Shipper) error {
-		_, err := admintest.Of(s.host).Lifecycle.SetAside(ctx, name)
+	c.retry(func(ctx context.Context, s *ship.Shipper) error {
+		_, err := admintest.Of(s.Host).Lifecycle.SetAside(ctx, name)
 		return err
 	})
 }
@@ -43,7 +45,7 @@ func TestAKeptKeyspaceIsComparedAlthoughItsNameIsUsedAgain(t *testing.T) {
 			t.Errorf("the advice is %s", k.Command())
 		}
 		c.source.Timeline = k.Timeline
-		state, err := c.reader().RestoreNamesake(t.Context(), "a", kept, Moment{})
+		state, err := c.reader().RestoreNamesake(t.Context(), "a", kept, contents.Moment{})
 		check(t, err)
 		defer state.Close()
 		if state.Group != kept || state.Revision != lost.revision {
@@ -52,22 +54,13 @@ func TestAKeptKeyspaceIsComparedAlthoughItsNameIsUsedAgain(t *testing.T) {
 	})
 }
 
-func TestARecoveryReportsTheKeyspaceThatTheLostNodesHadKept(t *testing.T) {
-	view := &catalog.View{}
-	view.Groups = []catalog.Group{{Access: catalog.Access{Former: []string{"a"}}}, {ID: 5, Deleted: true}}
-	e := records.MissingWritesEntry{End: records.Extent{Name: "a", Group: 5}, SameCluster: true, Kept: true}
-	if got := (lossJudge{view: view}).judge(e, &earlierTimeline{isRecoveredFrom: true}); got != lossConfirmed {
-		t.Errorf("the verdict is %d", got)
-	}
-}
-
 func TestAKeyspaceThatIsRestoredAfterARevertIsStillCompared(t *testing.T) {
 	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
 		a, whole := c.create("a"), c.createBackedUp("whole")
 		c.putAndShip(whole, "old")
 		old := c.image()
 		c.putAndShip(a, "lost")
-		c.wait(shipInterval)
+		c.wait(contents.ShipInterval)
 		c.setBucketUp(false)
 		c.revert(old)
 		c.apply(a, put("k", "new", 0))
@@ -75,7 +68,7 @@ func TestAKeyspaceThatIsRestoredAfterARevertIsStillCompared(t *testing.T) {
 		c.replace(c.leader(whole), "whole", whole)
 		c.restartAll()
 		c.setBucketUp(true)
-		c.wait(4 * shipInterval)
+		c.wait(4 * contents.ShipInterval)
 		c.expectMissingWrites("a")
 	})
 }
@@ -87,7 +80,7 @@ func TestANewClusterIsToldOfKeyspacesThatItHasRestoredFromOlderStates(t *testing
 		for name, state := range saved {
 			g := c.create(name)
 			c.putAndShip(g, "old")
-			check(t, c.nodes[1].keyspaces.Store().Lookup(g).WriteState(state))
+			check(t, c.nodes[1].Keyspaces.Store().Lookup(g).WriteState(state))
 			if name == "stale" {
 				c.putAndShip(g, "lost")
 			}
@@ -95,7 +88,7 @@ func TestANewClusterIsToldOfKeyspacesThatItHasRestoredFromOlderStates(t *testing
 		c.revert("")
 		for name, state := range saved {
 			options := flotilla.RestoreOptions{State: true, Replace: true}
-			_, err := c.nodes[1].host.Admin().RestoreKeyspace(t.Context(), name, state, options)
+			_, err := c.nodes[1].Host.Admin().RestoreKeyspace(t.Context(), name, state, options)
 			check(t, err)
 		}
 		c.configure(catalog.Backup{})
@@ -105,41 +98,18 @@ func TestANewClusterIsToldOfKeyspacesThatItHasRestoredFromOlderStates(t *testing
 	})
 }
 
-func TestARestoredClusterWhoseLogIsCompactedGoesByTheKeys(t *testing.T) {
-	const at = 1_800_000_000_000
-	e := records.MissingWritesEntry{End: records.Extent{
-		Kind:     records.KindChanges,
-		Name:     "a",
-		Group:    5,
-		To:       9,
-		Revision: 5,
-		Last:     at,
-	}}
-	for _, tc := range []struct {
-		precedes, hasKey bool
-		want             lossVerdict
-	}{{true, false, lossUnlikely}, {false, true, lossUnlikely}, {false, false, lossPossible}} {
-		j := lossJudge{view: &catalog.View{}, hasKey: func(wire.GroupID, int64) (bool, error) { return tc.hasKey, nil }}
-		j.view.Epoch = wire.MaxNumber
-		log := leaderEntry{Group: 5, Index: 9, Revision: 1 << 60, Compacted: true, Precedes: tc.precedes}
-		if got := j.judgeKeyspace(e, &earlierTimeline{}, log); got != tc.want {
-			t.Errorf("%+v: the verdict is %d", tc, got)
-		}
-	}
-}
-
 func TestLostWritesOfOtherGroupsAreReportedBesideThoseOfKeyspaces(t *testing.T) {
 	withAndWithoutEncryption(t, func(t *testing.T, c *cluster, b catalog.Backup) {
 		g := c.create("a")
-		b.EverySeconds = int64(MinEvery.Seconds())
+		b.EverySeconds = int64(local.MinEvery.Seconds())
 		c.configure(b)
 		old := c.image()
 		c.apply(g, put("k", "lost", 0))
-		c.retry(func(ctx context.Context, s *Shipper) error {
-			_, err := s.host.Group(1).Propose(ctx, kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen}))
+		c.retry(func(ctx context.Context, s *ship.Shipper) error {
+			_, err := s.Host.Group(1).Propose(ctx, kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen}))
 			return err
 		})
-		c.wait(MinEvery)
+		c.wait(local.MinEvery)
 		c.revert(old)
 		c.expectMissingWrites("a", "")
 	})
@@ -153,11 +123,11 @@ func TestATimelineFollowsItsPredecessorWhateverTheClockSays(t *testing.T) {
 		entries, err := filepath.Glob(filepath.Join(c.source.URL, records.TimelinesFolder, "*"))
 		check(t, err)
 		e, _ := records.ParseSeriesEntry(records.TimelinesFolder + filepath.Base(entries[0]))
-		e.Time += dayMillis
+		e.Time += contents.DayMillis
 		check(t, os.Rename(entries[0], filepath.Join(c.source.URL, e.Key())))
 		c.revert(old)
 		earlier := c.expectMissingWrites("a")[0].Timeline
-		c.source.Timeline = LatestTimeline
+		c.source.Timeline = contents.LatestTimeline
 		if c.reader().Timeline() == earlier {
 			t.Error("the earlier life counts as the latest")
 		}
@@ -184,19 +154,19 @@ func TestAnotherKeyspaceOfTheSameIDDoesNotHideALostOne(t *testing.T) {
 				c.configure(b)
 				id := c.create("mail")
 				lost := c.putAndShip(id, "lost")
-				c.wait(shipInterval)
+				c.wait(contents.ShipInterval)
 				c.setBucketUp(false)
 				c.revert(old)
 				if reused := c.create(tc.reuse); reused != id {
 					t.Fatalf("the new keyspace has the id %d, and not %d", reused, id)
 				}
-				check(t, admintest.Of(c.nodes[1].host).ForceDeleteKeyspace(t.Context(), tc.reuse))
+				check(t, admintest.Of(c.nodes[1].Host).ForceDeleteKeyspace(t.Context(), tc.reuse))
 				c.setBucketUp(true)
 				c.configure(b)
 
 				c.wait(5 * time.Minute)
 				c.source.Timeline = c.expectMissingWrites("mail")[0].Timeline
-				c.expect("mail", Moment{}, lost)
+				c.expect("mail", contents.Moment{}, lost)
 			})
 		})
 	}
@@ -206,28 +176,28 @@ func TestARevertOfAnotherGroupIsFoundAlthoughItsLogHasCaughtUp(t *testing.T) {
 	withAndWithoutEncryption(t, func(t *testing.T, c *cluster, b catalog.Backup) {
 		write := func(n int) {
 			for range n {
-				c.retry(func(ctx context.Context, s *Shipper) error {
-					_, err := s.host.Group(1).Propose(ctx, kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen}))
+				c.retry(func(ctx context.Context, s *ship.Shipper) error {
+					_, err := s.Host.Group(1).Propose(ctx, kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen}))
 					return err
 				})
 			}
 		}
-		b.EverySeconds = int64(MinEvery.Seconds())
+		b.EverySeconds = int64(local.MinEvery.Seconds())
 		c.configure(b)
 		write(3)
-		c.wait(2 * MinEvery)
+		c.wait(2 * local.MinEvery)
 		// A crash that loses the positions is no fork.
 		old := c.image()
 		c.expectMissingWrites()
 		c.timelines(1)
 
 		write(5)
-		c.wait(2 * MinEvery)
+		c.wait(2 * local.MinEvery)
 		c.setBucketUp(false)
 		c.revert(old)
 		write(20)
 		c.setBucketUp(true)
-		c.wait(4 * shipInterval)
+		c.wait(4 * contents.ShipInterval)
 		c.expectMissingWrites("")
 	})
 }
@@ -257,14 +227,14 @@ func TestNeitherARestoreNorADeletionAfterARevertHidesTheLoss(t *testing.T) {
 				old := c.image()
 				c.configure(catalog.Backup{})
 				c.putAndShip(g, "lost")
-				c.wait(shipInterval)
+				c.wait(contents.ShipInterval)
 				c.setBucketUp(false)
 				c.revert(old)
 				c.apply(g, put("k", "of the same revision", 0))
 				hide(c, g)
 				c.setBucketUp(true)
 				c.configure(catalog.Backup{})
-				c.wait(4 * shipInterval)
+				c.wait(4 * contents.ShipInterval)
 				c.expectMissingWrites("a")
 			})
 		})

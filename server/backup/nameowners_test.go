@@ -15,6 +15,8 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/testutil/admintest"
 	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/timeline"
 	"flotilla/server/keyspaces"
 )
 
@@ -23,14 +25,14 @@ import (
 // whichever group has it.
 func (c *cluster) beginRestore(beforeSwap func()) (successor wire.GroupID) {
 	c.t.Helper()
-	source, err := c.reader().Restore(c.t.Context(), "source", Moment{})
+	source, err := c.reader().Restore(c.t.Context(), "source", contents.Moment{})
 	check(c.t, err)
 	defer source.Close()
 	var state bytes.Buffer
 	_, err = source.WriteTo(&state)
 	check(c.t, err)
 
-	host, swapped := c.nodes[1].host, errors.New("the test has swapped the names")
+	host, swapped := c.nodes[1].Host, errors.New("the test has swapped the names")
 	swapNames := func(_ context.Context, _, id wire.GroupID) error {
 		successor = id
 		beforeSwap()
@@ -51,8 +53,8 @@ func (c *cluster) beginRestore(beforeSwap func()) (successor wire.GroupID) {
 
 func (c *cluster) delete(name string) {
 	c.t.Helper()
-	check(c.t, c.nodes[1].host.Admin().DeleteKeyspace(c.t.Context(), name))
-	c.wait(2 * shipInterval)
+	check(c.t, c.nodes[1].Host.Admin().DeleteKeyspace(c.t.Context(), name))
+	c.wait(2 * contents.ShipInterval)
 }
 
 func TestNameBelongsToTheGroupThatHasGotItLast(t *testing.T) {
@@ -63,20 +65,20 @@ func TestNameBelongsToTheGroupThatHasGotItLast(t *testing.T) {
 		var early recordedState
 		successor := c.beginRestore(func() {
 			stray = c.create("a")
-			c.wait(shipInterval)
+			c.wait(contents.ShipInterval)
 			early = c.putAndShip(stray, "stray")
 		})
-		c.wait(shipInterval)
+		c.wait(contents.ShipInterval)
 		want := c.putAndShip(successor, "later")
 
 		expect := func() {
 			t.Helper()
-			c.expect("a", Moment{}, want)
-			c.expect("a", Moment{Time: want.time}, want)
-			c.expect("a", Moment{Time: early.time}, early)
+			c.expect("a", contents.Moment{}, want)
+			c.expect("a", contents.Moment{Time: want.time}, want)
+			c.expect("a", contents.Moment{Time: early.time}, early)
 			_, err := c.reader().Terms(ctx, "a", successor)
 			check(t, err)
-			check(t, c.reader().VerifyLatest(ctx, "a", nil, func(v Verdict) {
+			check(t, c.reader().VerifyLatest(ctx, "a", nil, func(v contents.Verdict) {
 				if v.Err != nil || v.Group != successor {
 					t.Errorf("the latest state is group %d, want %d: %v", v.Group, successor, v.Err)
 				}
@@ -91,7 +93,7 @@ func TestNameBelongsToTheGroupThatHasGotItLast(t *testing.T) {
 		}
 		expect()
 		copies := []ops.BackupCopy{{Name: "a", Group: stray}, {Name: "a", Group: successor}}
-		problems := c.reader().RestoreCopies(ctx, copies, func(int, *State, int64) error { return nil })
+		problems := c.reader().RestoreCopies(ctx, copies, func(int, *contents.State, int64) error { return nil })
 		check(t, errors.Join(problems...))
 
 		c.delete("a")
@@ -101,19 +103,19 @@ func TestNameBelongsToTheGroupThatHasGotItLast(t *testing.T) {
 		expect()
 
 		// The catalogs decide against a clock that has dated the first owner too late.
-		a, err := c.reader().readAccount(ctx, question{names: []string{"a"}})
+		a, err := c.reader().ReadAccount(ctx, contents.Question{Names: []string{"a"}})
 		check(t, err)
-		for i := range a.histories[0].pieces {
-			a.histories[0].pieces[i].First += dayMillis
+		for i := range a.Histories[0].Pieces {
+			a.Histories[0].Pieces[i].First += contents.DayMillis
 		}
-		check(t, a.sortByOwner(ctx, a.histories))
-		if last := a.histories[1].id().Group; last != successor {
+		check(t, a.SortByOwner(ctx, a.Histories))
+		if last := a.Histories[1].ID().Group; last != successor {
 			t.Errorf("with a wrong clock, group %d is the last holder", last)
 		}
 
 		// Without any catalog, the times decide.
 		check(t, os.RemoveAll(c.files("groups/0")[0]))
-		c.expect("a", Moment{}, want)
+		c.expect("a", contents.Moment{}, want)
 	})
 }
 
@@ -125,16 +127,16 @@ func TestSwapThatTheCatalogLacksIsFound(t *testing.T) {
 		var saved []string
 		successor := c.beginRestore(func() {
 			c.putAndShip(c.create("a"), "stray")
-			before, saved = c.nodes[1].host.View(), c.files("groups/0/*")
+			before, saved = c.nodes[1].Host.View(), c.files("groups/0/*")
 		})
-		c.wait(shipInterval)
+		c.wait(contents.ShipInterval)
 		want := c.putAndShip(successor, "later")
 
 		to := c.openTarget()
-		timeline := &timelineEnds{Reader: to.reader(), byName: map[string][]groupEnd{}}
-		timeline.forks = []catalog.Fork{{Shared: before.Applied, FirstFree: wire.MaxNumber}}
-		check(t, timeline.list(t.Context(), before, nil))
-		lost := (&comparison{view: before, timelines: []*timelineEnds{timeline}}).lostKeyspaces()
+		ends := &timeline.TimelineEnds{Reader: to.Reader(), ByName: map[string][]contents.GroupEnd{}}
+		ends.Forks = []catalog.Fork{{Shared: before.Applied, FirstFree: wire.MaxNumber}}
+		check(t, ends.List(t.Context(), before, nil))
+		lost := (&timeline.Comparison{View: before, Timelines: []*timeline.TimelineEnds{ends}}).LostKeyspaces()
 		if len(lost) != 1 || lost[0].Group != successor {
 			t.Errorf("a recovery finds %+v, want group %d", lost, successor)
 		}
@@ -145,7 +147,7 @@ func TestSwapThatTheCatalogLacksIsFound(t *testing.T) {
 				check(t, os.Remove(file))
 			}
 		}
-		c.expect("a", Moment{}, want)
+		c.expect("a", contents.Moment{}, want)
 		all, err := c.reader().Saved(t.Context(), time.Time{})
 		check(t, err)
 		if g := all.Groups[successor]; g.NewName != "a" || g.Open == nil {
@@ -161,18 +163,18 @@ func TestReplacedKeyspaceIsNoPartOfTheLatestState(t *testing.T) {
 		c.createBackedUp("source")
 		replaced := c.createBackedUp("a")
 		c.beginRestore(func() {})
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 
-		a, err := c.reader().readAccount(t.Context(), question{names: []string{"a"}})
+		a, err := c.reader().ReadAccount(t.Context(), contents.Question{Names: []string{"a"}})
 		check(t, err)
-		if len(a.histories) != 2 || a.histories[0].id().Group != replaced {
-			t.Fatalf("the name has %d histories", len(a.histories))
+		if len(a.Histories) != 2 || a.Histories[0].ID().Group != replaced {
+			t.Fatalf("the name has %d histories", len(a.Histories))
 		}
-		a.histories = a.histories[:1]
-		if got := (&verification{latest: true}).historiesToVerify(a, "a"); len(got) > 0 {
+		a.Histories = a.Histories[:1]
+		if got := (&contents.Verification{Latest: true}).HistoriesToVerify(a, "a"); len(got) > 0 {
 			t.Error("the replaced keyspace is verified as a part of the latest state")
 		}
-		if got := (&verification{latest: true, name: "a"}).historiesToVerify(a, "a"); len(got) != 1 {
+		if got := (&contents.Verification{Latest: true, Name: "a"}).HistoriesToVerify(a, "a"); len(got) != 1 {
 			t.Error("the replaced keyspace is not verified although it is asked for by name")
 		}
 	})

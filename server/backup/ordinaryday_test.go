@@ -12,6 +12,7 @@ import (
 	"flotilla"
 	"flotilla/internal/host/cluster/clocks"
 	"flotilla/internal/host/replica/aside"
+	"flotilla/server/backup/internal/contents"
 )
 
 // Files are set aside only across a break in a group's history. Otherwise the folders, which never
@@ -26,13 +27,13 @@ func TestADayOfMovesAndRestoresSetsNothingAside(t *testing.T) {
 			replaced = append(replaced, id)
 			id = c.replace(leader, "a", id).Group
 
-			drained := c.leader(id).host.NodeID()
-			check(t, leader.host.Admin().DrainNode(t.Context(), drained))
+			drained := c.leader(id).Host.NodeID()
+			check(t, leader.Host.Admin().DrainNode(t.Context(), drained))
 			c.wait(10 * time.Second)
-			if g, _ := leader.host.View().FindGroup(id); g.Members.Contains(drained) {
+			if g, _ := leader.Host.View().FindGroup(id); g.Members.Contains(drained) {
 				t.Fatalf("the replica at node %d has not moved", drained)
 			}
-			check(t, leader.host.Admin().UndrainNode(t.Context(), drained))
+			check(t, leader.Host.Admin().UndrainNode(t.Context(), drained))
 		}
 
 		c.killAll() // a day with the nodes' timers would take long
@@ -43,8 +44,8 @@ func TestADayOfMovesAndRestoresSetsNothingAside(t *testing.T) {
 		}
 		c.startAll()
 		c.wait(90 * time.Second)
-		view := c.nodes[1].host.View()
-		if slices.ContainsFunc(replaced, func(old flotilla.GroupID) bool { return !isDeleted(view, old) }) {
+		view := c.nodes[1].Host.View()
+		if slices.ContainsFunc(replaced, func(old flotilla.GroupID) bool { return !contents.IsDeleted(view, old) }) {
 			t.Errorf("the replaced keyspaces have not expired: %v", view.Keyspaces())
 		}
 

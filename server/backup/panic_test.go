@@ -5,7 +5,9 @@ import (
 	"testing"
 
 	"flotilla/internal/util/guard"
+	"flotilla/server/backup/internal/local"
 	"flotilla/server/backup/internal/records"
+	"flotilla/server/backup/internal/ship"
 )
 
 type panicsAfterWriting struct{ io.Writer }
@@ -19,23 +21,23 @@ func (w panicsAfterWriting) Write(b []byte) (int, error) {
 // of all later keyspaces.
 func TestAPanicLeavesThePackAsItWas(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
-		p := &pack{bytesLeft: records.MaxPackBytes}
+		p := &ship.Pack{BytesLeft: records.MaxPackBytes}
 		add := func(name string, out io.Writer) error {
 			id := c.create(name)
 			s := c.leader(id)
-			g, _ := s.host.View().FindGroup(id)
+			g, _ := s.Host.View().FindGroup(id)
 			p.Out = out
-			return s.packer.addGuarded(p, &target{}, dueKeyspace{group: g, machine: s.keyspaces.Store().Lookup(id)})
+			return s.Packer.AddGuarded(p, &local.Target{}, ship.DueKeyspace{Group: g, Machine: s.Keyspaces.Store().Lookup(id)})
 		}
-		if err := add("a", panicsAfterWriting{&p.bytes}); !guard.Aborted(err) {
+		if err := add("a", panicsAfterWriting{&p.Bytes}); !guard.Aborted(err) {
 			t.Fatalf("got %v", err)
 		}
 
-		check(t, add("b", &p.bytes))
+		check(t, add("b", &p.Bytes))
 		all := p.Index.Sections
-		if len(all) != 1 || len(p.positions) != 1 || all[0].Extent.Name != "b" ||
-			all[0].Length != int64(p.bytes.Len()) {
-			t.Errorf("the pack has %d bytes in the sections %+v", p.bytes.Len(), all)
+		if len(all) != 1 || len(p.Positions) != 1 || all[0].Extent.Name != "b" ||
+			all[0].Length != int64(p.Bytes.Len()) {
+			t.Errorf("the pack has %d bytes in the sections %+v", p.Bytes.Len(), all)
 		}
 	})
 }

@@ -10,6 +10,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
+	"flotilla/server/backup/internal/contents"
 )
 
 // wantPast asks each node about some names. Each of want is a name, whether it was deleted, whether
@@ -17,7 +18,7 @@ import (
 func (c *cluster) wantPast(when string, names []string, want ...string) {
 	c.t.Helper()
 	for id, s := range c.nodes {
-		pasts, err := s.past.Past(c.t.Context(), ops.PastRequest{Keyspaces: names})
+		pasts, err := s.Past.Past(c.t.Context(), ops.PastRequest{Keyspaces: names})
 		check(c.t, err)
 		var got []string
 		for _, k := range pasts.Keyspaces {
@@ -39,7 +40,7 @@ func (c *cluster) wantPast(when string, names []string, want ...string) {
 
 func TestDeletedKeyspacesWithDataAreKnownUntilTheyExpire(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
-		names, admin := []string{"a", "empty", "live", "new"}, c.nodes[1].host.Admin()
+		names, admin := []string{"a", "empty", "live", "new"}, c.nodes[1].Host.Admin()
 		a, live := c.create("a"), c.create("live")
 		c.create("empty")
 		c.configure(catalog.Backup{})
@@ -54,16 +55,16 @@ func TestDeletedKeyspacesWithDataAreKnownUntilTheyExpire(t *testing.T) {
 		c.setBucketUp(true)
 
 		c.create("a")
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		w, found, err := c.reader().LastWritten(t.Context(), "a")
 		if err != nil || !found || w.Group != a {
 			t.Fatalf("beside an empty successor: %+v, %v, %v", w, found, err)
 		}
 
-		c.expect("a", Moment{Time: w.Time}, written)
+		c.expect("a", contents.Moment{Time: w.Time}, written)
 		check(t, admin.DeleteKeyspace(t.Context(), "a"))
 		c.sort()
-		c.wantPast("after the sorting", names, "a true false restore a --at "+formatTime(w.Time.UnixMilli()))
+		c.wantPast("after the sorting", names, "a true false restore a --at "+contents.FormatTime(w.Time.UnixMilli()))
 
 		c.configure(catalog.Backup{KeepSeconds: 60})
 		c.wait(3 * time.Minute)
@@ -75,7 +76,7 @@ func TestKeyspacesOfALostClusterAreKnownUntilTheRetentionHasPassed(t *testing.T)
 	for _, otherID := range []bool{false, true} {
 		simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 			c.apply(c.createBackedUp("a"), put("k", "v", 0))
-			c.wait(shipInterval)
+			c.wait(contents.ShipInterval)
 			lost, names := c.reader().Timeline(), []string{"a", "new"}
 			c.killAll()
 			c.replaceDisks("")
@@ -111,7 +112,7 @@ func TestOtherClustersInTheBucketHaveNoPastHere(t *testing.T) {
 		c.startAll()
 		c.configure(catalog.Backup{})
 		other.apply(g, put("k", "v", 0))
-		c.wait(shipInterval)
+		c.wait(contents.ShipInterval)
 		c.wantPast("beside a cluster of the same name", []string{"a"})
 	})
 }

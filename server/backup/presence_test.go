@@ -3,26 +3,17 @@
 package backup
 
 import (
-	"context"
 	"errors"
-	"iter"
 	"os"
-	"slices"
-	"strings"
-	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/util/syncutil"
-	"flotilla/raft/wire"
-	"flotilla/server/backup/bucket"
-	"flotilla/server/backup/internal/records"
+	"flotilla/server/backup/internal/contents"
 )
 
 // thorough makes r a reader for dry runs.
-func thorough(r *Reader) *Reader {
+func thorough(r *contents.Reader) *contents.Reader {
 	r.SetThorough(true)
 	return r
 }
@@ -32,11 +23,11 @@ func TestDryRunsSeeAnObjectThatWasLostSinceTheAudit(t *testing.T) {
 		g, ctx := c.createBackedUp("a"), t.Context()
 		for range 2 {
 			c.apply(g, put("k", "v", 0))
-			c.wait(shipInterval)
+			c.wait(contents.ShipInterval)
 			c.sort()
 		}
-		check(t, c.nodes[1].auditor.audit(t.Context(), c.openTarget()))
-		compared, err := c.nodes[1].comparer.Compare(t.Context(), ops.BackupLocation{}, []ops.Remains{{Group: g, Keyspace: "a"}})
+		check(t, c.nodes[1].Auditor.Audit(t.Context(), c.openTarget()))
+		compared, err := c.nodes[1].Comparer.Compare(t.Context(), ops.BackupLocation{}, []ops.Remains{{Group: g, Keyspace: "a"}})
 		check(t, err)
 		expect := func(lost string) {
 			t.Helper()
@@ -45,7 +36,7 @@ func TestDryRunsSeeAnObjectThatWasLostSinceTheAudit(t *testing.T) {
 			all, err := thorough(c.reader()).Saved(ctx, time.Time{})
 			check(t, err)
 			want := lost != ""
-			if errors.Is(problems[0], ErrNoMoment) != want || (all.Groups[g].Fault != "") != want {
+			if errors.Is(problems[0], contents.ErrNoMoment) != want || (all.Groups[g].Fault != "") != want {
 				t.Errorf("without %q, a recovery expects %v, and a restore %q", lost, problems[0], all.Groups[g].Fault)
 			}
 		}
@@ -59,74 +50,6 @@ func TestDryRunsSeeAnObjectThatWasLostSinceTheAudit(t *testing.T) {
 			check(t, os.Rename(file, file+".away"))
 			expect(file)
 			check(t, os.Rename(file+".away", file))
-		}
-	})
-}
-
-// pagedBucket lists its sorted keys as S3 does, at 0.1 s for each page.
-type pagedBucket struct {
-	bucket.Bucket
-	keys  []string
-	pages atomic.Int64
-}
-
-func (b *pagedBucket) List(ctx context.Context, prefix string) iter.Seq2[bucket.Object, error] {
-	return func(yield func(bucket.Object, error) bool) {
-		first, _ := slices.BinarySearch(b.keys, prefix)
-		for i, key := range b.keys[first:] {
-			if i%1000 == 0 {
-				b.pages.Add(1)
-				_ = syncutil.Sleep(ctx, 100*time.Millisecond)
-			}
-			if !strings.HasPrefix(key, prefix) || !yield(bucket.Object{Key: key}, nil) {
-				return
-			}
-		}
-	}
-}
-
-// busyHistory returns a bucket with 48 changes for each day, and the chain of the last day.
-func busyHistory(days int, commandsPerObject wire.Index) (*pagedBucket, chain) {
-	b := new(pagedBucket)
-	add := func(k records.Kind, from, to wire.Index) piece {
-		e := records.Extent{Kind: k, Group: 7, Name: "a", From: from, To: to}
-		key := e.Key(wire.ClusterID{})
-		b.keys = append(b.keys, key)
-		return piece{Extent: e, object: bucket.Object{Key: key}}
-	}
-	var c chain
-	index := wire.Index(1)
-	for range days {
-		c = chain{base: add(records.KindBase, 0, index)}
-		for range 48 {
-			c.changes = append(c.changes, add(records.KindChanges, index, index+commandsPerObject))
-			index += commandsPerObject
-		}
-	}
-	slices.Sort(b.keys)
-	return b, c
-}
-
-func TestLookingForObjectsTakesSecondsAtAnyAge(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		// On the 21st day, the indexes of the first two rates get another digit.
-		for _, commandsPerObject := range []wire.Index{1, 1000, 5400} {
-			for _, days := range []int{1, 21, 365} {
-				b, c := busyHistory(days, commandsPerObject)
-				err := (&Reader{bucket: b}).lookForObjects(t.Context(), c)
-				if err != nil || b.pages.Load() > 3 {
-					t.Errorf("%d days of %d commands an object take %d pages: %v",
-						days, commandsPerObject, b.pages.Load(), err)
-				}
-			}
-		}
-
-		b, c := busyHistory(21, 1000)
-		began := time.Now()
-		problems := (&Reader{bucket: b}).lookForChains(t.Context(), slices.Repeat([]chain{c}, 1000))
-		check(t, errors.Join(problems...))
-		if took := time.Since(began); took > 3*time.Second {
-			t.Errorf("1,000 keyspaces take %v", took)
 		}
 	})
 }

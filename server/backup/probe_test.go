@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/server/backup/internal/contents"
 )
 
 // No node has the share mounted, so the backup fails, and a script repeats its command.
@@ -27,7 +28,7 @@ func TestEmptiedDirectoryIsNotTakenForTheOldOne(t *testing.T) {
 				c.setBucketUp(false)
 				expectRefusal := func() {
 					t.Helper()
-					err := c.nodes[1].configurer.Configure(t.Context(), catalog.Backup{To: c.source.URL + "/"})
+					err := c.nodes[1].Configurer.Configure(t.Context(), catalog.Backup{To: c.source.URL + "/"})
 					left, _ := os.ReadDir(c.source.URL)
 					if err == nil || !strings.Contains(err.Error(), "--anew") || len(left) > 0 {
 						t.Fatalf("the command gives %v, and leaves %v", err, left)
@@ -42,8 +43,8 @@ func TestEmptiedDirectoryIsNotTakenForTheOldOne(t *testing.T) {
 				c.configure(catalog.Backup{})
 				late := c.putAndShip(g, "late")
 				c.wait(time.Minute)
-				c.expect("a", Moment{Revision: early.revision}, early)
-				c.expect("a", Moment{}, late)
+				c.expect("a", contents.Moment{Revision: early.revision}, early)
+				c.expect("a", contents.Moment{}, late)
 				if codes := c.findings(); codes != nil {
 					t.Errorf("the findings are %v", codes)
 				}
@@ -61,12 +62,12 @@ func TestEmptiedDirectoryIsTakenOnlyAnew(t *testing.T) {
 		for _, path := range visible {
 			check(t, os.RemoveAll(path))
 		}
-		if err := c.nodes[1].configurer.Configure(t.Context(), catalog.Backup{To: c.source.URL}); err == nil {
+		if err := c.nodes[1].Configurer.Configure(t.Context(), catalog.Backup{To: c.source.URL}); err == nil {
 			t.Error("the directory is taken for the old one")
 		}
 		c.configure(catalog.Backup{Series: 1})
 		c.wait(time.Minute)
-		c.expect("a", Moment{}, last)
+		c.expect("a", contents.Moment{}, last)
 	})
 }
 
@@ -75,7 +76,7 @@ func TestCopyOfTheDirectoryIsTakenForTheOldOne(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")
 		check(t, os.Remove(filepath.Join(c.source.URL, ".partial")))
-		check(t, c.nodes[1].configurer.Configure(t.Context(), catalog.Backup{To: c.source.URL}))
-		c.expect("a", Moment{}, c.putAndShip(g, "1"))
+		check(t, c.nodes[1].Configurer.Configure(t.Context(), catalog.Backup{To: c.source.URL}))
+		c.expect("a", contents.Moment{}, c.putAndShip(g, "1"))
 	})
 }

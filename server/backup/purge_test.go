@@ -9,6 +9,7 @@ import (
 	"flotilla"
 	"flotilla/internal/admin/ops"
 	testprobe "flotilla/internal/host/probe"
+	"flotilla/server/backup/internal/contents"
 )
 
 // deleteAudited returns a keyspace that was deleted after an audit, and another that goes on.
@@ -16,11 +17,11 @@ func (c *cluster) deleteAudited() (deleted, kept flotilla.GroupID) {
 	kept = c.create("kept")
 	deleted = c.createBackedUp("a")
 	c.apply(deleted, put("k", "v", 0))
-	c.wait(2 * shipInterval)
+	c.wait(2 * contents.ShipInterval)
 	c.sort()
 	c.auditNow()
-	check(c.t, c.nodes[1].host.Admin().DeleteKeyspace(c.t.Context(), "a"))
-	c.wait(2 * shipInterval)
+	check(c.t, c.nodes[1].Host.Admin().DeleteKeyspace(c.t.Context(), "a"))
+	c.wait(2 * contents.ShipInterval)
 	return deleted, kept
 }
 
@@ -28,23 +29,23 @@ func (c *cluster) deleteAudited() (deleted, kept flotilla.GroupID) {
 func TestRecoveryExpectsNothingOfAPurgedKeyspace(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		deleted, kept := c.deleteAudited()
-		timelines, err := Timelines(t.Context(), c.source.Location)
+		timelines, err := contents.Timelines(t.Context(), c.source.Location)
 		check(t, err)
 		r := c.reader()
 		_, err = r.Purge(t.Context(), []flotilla.GroupID{deleted})
 		check(t, err)
 
-		marks, _, err := readWatermarks(t.Context(), r.bucket, r.timelineID)
+		marks, _, err := contents.ReadWatermarks(t.Context(), r.Bucket, r.TimelineID)
 		check(t, err)
 		if marks[deleted].To != 0 || marks[kept].Seen == 0 {
 			t.Errorf("after the purge of group %d, the watermarks are %+v", deleted, marks)
 		}
-		result, err := c.nodes[1].comparer.Compare(t.Context(), ops.BackupLocation{}, []ops.Remains{{Group: deleted, Keyspace: "a"}})
+		result, err := c.nodes[1].Comparer.Compare(t.Context(), ops.BackupLocation{}, []ops.Remains{{Group: deleted, Keyspace: "a"}})
 		check(t, err)
 		if found := result.Copies[deleted]; found.Ahead {
 			t.Errorf("a recovery would wait for %+v", found)
 		}
-		if after, err := Timelines(t.Context(), c.source.Location); err != nil || after[0].Last.After(timelines[0].Last) {
+		if after, err := contents.Timelines(t.Context(), c.source.Location); err != nil || after[0].Last.After(timelines[0].Last) {
 			t.Errorf("the purge counts as a write to the life: %+v, %v", after, err)
 		}
 	})

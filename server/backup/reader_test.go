@@ -14,6 +14,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/testutil/agetest"
 	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/contents"
 	"flotilla/server/backup/internal/records"
 )
 
@@ -25,7 +26,7 @@ func (c *cluster) threeRuns(b catalog.Backup) (past []recordedState) {
 	c.configure(b)
 	for _, value := range []string{"first secret", "second secret", "third secret"} {
 		past = append(past, c.apply(g, put("k", value, 0)))
-		c.wait(shipInterval)
+		c.wait(contents.ShipInterval)
 		c.sort()
 	}
 	c.killAll()
@@ -46,7 +47,7 @@ func TestBadObjectsAreRefusedByName(t *testing.T) {
 		check(t, err)
 		refused := func(what string, want error, named string) {
 			t.Helper()
-			_, err := c.restored("a", Moment{})
+			_, err := c.restored("a", contents.Moment{})
 			_, faults := c.verify()
 			if !errors.Is(err, want) ||
 				!errors.Is(faults, want) ||
@@ -61,21 +62,21 @@ func TestBadObjectsAreRefusedByName(t *testing.T) {
 			flipped := bytes.Clone(intact)
 			flipped[at] ^= 1
 			check(t, os.WriteFile(changes[1], flipped, 0o600))
-			refused("a flipped bit", ErrDamaged, changes[1])
+			refused("a flipped bit", contents.ErrDamaged, changes[1])
 		}
 
 		for _, size := range []int{0, 10, len(intact) - 1} {
 			check(t, os.WriteFile(changes[1], intact[:size], 0o600))
-			refused("cut short", ErrDamaged, changes[1])
+			refused("cut short", contents.ErrDamaged, changes[1])
 		}
 
 		check(t, os.WriteFile(changes[1], other, 0o600))
-		refused("another object", ErrForeign, changes[1])
+		refused("another object", contents.ErrForeign, changes[1])
 		check(t, os.WriteFile(changes[1], sampleObject(t), 0o600))
-		refused("of another cluster", ErrForeign, changes[1])
+		refused("of another cluster", contents.ErrForeign, changes[1])
 		check(t, os.Remove(changes[1]))
-		refused("missing", ErrNoMoment, changes[2])
-		c.expect("a", Moment{Revision: past[0].revision}, past[0])
+		refused("missing", contents.ErrNoMoment, changes[2])
+		c.expect("a", contents.Moment{Revision: past[0].revision}, past[0])
 	})
 }
 
@@ -86,19 +87,19 @@ func TestEncryptedBackupNeedsItsKey(t *testing.T) {
 		wrong, err := agetest.NewIdentity()
 		check(t, err)
 		past := c.threeRuns(catalog.Backup{Recipients: []string{right.Recipient().String()}})
-		if _, err := c.restored("a", Moment{}); !errors.Is(err, ErrKey) {
+		if _, err := c.restored("a", contents.Moment{}); !errors.Is(err, contents.ErrKey) {
 			t.Errorf("without a key: %v", err)
 		}
 
 		file := filepath.Join(c.dir, "key")
 		c.source.IdentityFiles = []string{file}
 		check(t, os.WriteFile(file, []byte(wrong.String()), 0o600))
-		if _, err := c.restored("a", Moment{}); !errors.Is(err, ErrKey) {
+		if _, err := c.restored("a", contents.Moment{}); !errors.Is(err, contents.ErrKey) {
 			t.Errorf("with a wrong key: %v", err)
 		}
 
 		check(t, os.WriteFile(file, []byte("\ufeff# ours\r\n \""+right.String()+"\" \r\n"), 0o600))
-		c.expect("a", Moment{}, past[2])
+		c.expect("a", contents.Moment{}, past[2])
 		for _, name := range c.files("keyspaces/a/*/*") {
 			if content, _ := os.ReadFile(name); bytes.Contains(content, []byte("secret")) {
 				t.Errorf("%s can be read", name)
@@ -115,7 +116,7 @@ func TestClusterRestoreNamesAKeyspaceWithoutObjects(t *testing.T) {
 		c.create("lost")
 		c.configure(catalog.Backup{})
 		want := c.apply(g, put("k", "1", 0))
-		c.wait(shipInterval)
+		c.wait(contents.ShipInterval)
 		c.sort()
 		c.killAll()
 		check(t, os.RemoveAll(c.files("keyspaces/lost")[0]))

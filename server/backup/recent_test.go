@@ -13,13 +13,16 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/testutil/s3age"
 	"flotilla/internal/testutil/s3test"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/local"
 	"flotilla/server/backup/internal/records"
+	"flotilla/server/backup/internal/ship"
 )
 
 // storeBase stores a base of keyspace a with the given revision and time, and merges the inventory.
-func (c *cluster) storeBase(to *target, revision int64, at time.Time) {
+func (c *cluster) storeBase(to *local.Target, revision int64, at time.Time) {
 	ctx := c.t.Context()
-	s, err := c.reader().Restore(ctx, "a", Moment{Revision: revision})
+	s, err := c.reader().Restore(ctx, "a", contents.Moment{Revision: revision})
 	check(c.t, err)
 	defer s.Close()
 	ms := at.UnixMilli()
@@ -27,15 +30,15 @@ func (c *cluster) storeBase(to *target, revision int64, at time.Time) {
 		Kind:     records.KindBase,
 		Group:    s.Group,
 		Name:     "a",
-		To:       s.index,
+		To:       s.Index,
 		Revision: revision,
 		First:    ms,
 		Last:     ms,
 	}
-	check(c.t, to.putPiece(ctx, e, func(w *records.ObjectWriter) error {
-		return w.Add(e, records.Ties{}, s.machine.WriteState)
+	check(c.t, to.PutPiece(ctx, e, func(w *records.ObjectWriter) error {
+		return w.Add(e, records.Ties{}, s.Machine.WriteState)
 	}))
-	_, err = to.mergeInventory(ctx)
+	_, err = to.MergeInventory(ctx)
 	check(c.t, err)
 }
 
@@ -61,9 +64,9 @@ func TestInventoryHidesNoWrongClock(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			forge(t, func(t *testing.T, f *forged) {
 				// The first base must leave its pack, because every reader sees the packs.
-				packs, err := listPacks(t.Context(), f.target.bucket, f.target.timelineID)
+				packs, err := contents.ListPacks(t.Context(), f.target.Bucket, f.target.TimelineID)
 				check(t, err)
-				_, err = (&batch{limit: 1 << 20}).sort(t.Context(), f.target, f.dir, packs)
+				_, err = (&ship.Batch{Limit: 1 << 20}).Sort(t.Context(), f.target, f.dir, packs)
 				check(t, err)
 				f.wait(3 * time.Hour)
 				f.ship(false, append(tc.before, tc.after)...)
@@ -73,8 +76,8 @@ func TestInventoryHidesNoWrongClock(t *testing.T) {
 				}
 				f.storeBase(f.target, revision, f.time(last.at+last.off))
 
-				got, err := f.restored("a", Moment{Time: f.time(tc.at)})
-				if !errors.Is(err, errClock) {
+				got, err := f.restored("a", contents.Moment{Time: f.time(tc.at)})
+				if !errors.Is(err, contents.ErrClock) {
 					t.Errorf("the keyspace is restored to revision %d, %v", got.revision, err)
 				}
 				all, err := f.reader().Saved(t.Context(), f.time(tc.at))
@@ -101,21 +104,21 @@ func TestMomentsOnBothSidesOfTheLastBase(t *testing.T) {
 		for i := range 4 {
 			c.sort()
 			past = append(past, c.apply(a, put("k", fmt.Sprint(i), 0)))
-			c.wait(shipInterval)
+			c.wait(contents.ShipInterval)
 		}
 		c.storeBase(c.openTarget(), past[2].revision, past[2].time)
 
 		for _, want := range past {
-			c.expect("a", Moment{Time: want.time}, want)
-			c.expect("a", Moment{Revision: want.revision}, want)
+			c.expect("a", contents.Moment{Time: want.time}, want)
+			c.expect("a", contents.Moment{Revision: want.revision}, want)
 
 			r := c.reader()
-			p, err := r.planCluster(t.Context(), want.time, nil)
+			p, err := r.PlanCluster(t.Context(), want.time, nil)
 			check(t, err)
-			if len(p.keyspaces) != 2 || !p.fromInventory {
-				t.Fatalf("the plan has the remarks %v; from the inventory: %t", p.remarks, p.fromInventory)
+			if len(p.Keyspaces) != 2 || !p.FromInventory {
+				t.Fatalf("the plan has the remarks %v; from the inventory: %t", p.Remarks, p.FromInventory)
 			}
-			s, _, err := p.furthestState(t.Context(), a)
+			s, _, err := p.FurthestState(t.Context(), a)
 			check(t, err)
 			if s.Revision != want.revision {
 				t.Errorf("the cluster is restored with revision %d, want %d", s.Revision, want.revision)
@@ -136,7 +139,7 @@ func TestRestoresOfAnEarlierMomentAskAsMuchAfterAYearAsAfterAMonth(t *testing.T)
 		var past []recordedState
 		for i := range 9 {
 			past = append(past, c.apply(g, put("k", fmt.Sprint(i), 0)))
-			c.wait(lookAhead / 2 * time.Millisecond)
+			c.wait(contents.LookAhead / 2 * time.Millisecond)
 			c.sort()
 			if i == 0 || i == 7 {
 				c.storeBase(to, past[i].revision, past[i].time)
@@ -147,15 +150,15 @@ func TestRestoresOfAnEarlierMomentAskAsMuchAfterAYearAsAfterAMonth(t *testing.T)
 		requests := func(days int) int64 {
 			var n atomic.Int64
 			server.Fail(s3test.Aged(s3age.Age{Days: days}).If(func(*http.Request) bool { return n.Add(1) > 0 }))
-			c.expect("a", Moment{Time: want.time}, want)
-			c.expect("a", Moment{Revision: want.revision}, want)
-			p, err := thorough(c.reader()).planCluster(t.Context(), want.time, nil)
+			c.expect("a", contents.Moment{Time: want.time}, want)
+			c.expect("a", contents.Moment{Revision: want.revision}, want)
+			p, err := thorough(c.reader()).PlanCluster(t.Context(), want.time, nil)
 			check(t, err)
-			s, _, err := p.furthestState(t.Context(), g)
+			s, _, err := p.FurthestState(t.Context(), g)
 			check(t, err)
 			defer s.Close()
-			if s.Revision != want.revision || len(p.remarks) > 0 {
-				t.Errorf("the cluster is restored with revision %d and %v, want %d", s.Revision, p.remarks, want.revision)
+			if s.Revision != want.revision || len(p.Remarks) > 0 {
+				t.Errorf("the cluster is restored with revision %d and %v, want %d", s.Revision, p.Remarks, want.revision)
 			}
 			return n.Load()
 		}

@@ -24,7 +24,10 @@ import (
 	"flotilla/internal/testutil/admintest"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/local"
 	"flotilla/server/backup/internal/records"
+	"flotilla/server/backup/internal/ship"
 )
 
 // lostCluster is the backup of a lost cluster, all of it in packs. Its keyspaces a, b and gone have
@@ -84,7 +87,7 @@ func newLostCluster(c *cluster) *lostCluster {
 	x := &lostCluster{c, map[string]wire.GroupID{}, map[string][]recordedState{}}
 	names := []string{"a", "b", "gone"}
 	ctx, s := c.t.Context(), c.nodes[1]
-	admin := admintest.Of(s.host)
+	admin := admintest.Of(s.Host)
 	for _, name := range names {
 		x.groups[name] = c.create(name)
 	}
@@ -101,40 +104,40 @@ func newLostCluster(c *cluster) *lostCluster {
 		for _, name := range names {
 			x.past[name] = append(x.past[name], c.apply(x.groups[name], put("k", fmt.Sprint(name, " secret ", i), 0)))
 		}
-		c.wait(shipInterval)
+		c.wait(contents.ShipInterval)
 		if i == 1 {
 			c.configure(catalog.Backup{Series: 1})
 		}
 	}
 
 	check(c.t, admin.DeleteKeyspace(ctx, "gone"))
-	c.wait(2 * shipInterval)
+	c.wait(2 * contents.ShipInterval)
 	check(c.t, errors.Join(
 		admin.SetKeyspaceOpen(ctx, "a", false),
 		admin.Revoke(ctx, catalog.Revocation{Kind: catalog.RevokedSerial, Name: "abc"}),
 	))
-	c.wait(2 * shipInterval)
-	target, err := s.open(s.host.View().Backup())
+	c.wait(2 * contents.ShipInterval)
+	target, err := s.Open(s.Host.View().Backup())
 	check(c.t, err)
-	_, err = c.retainAt(s, target, retentionTime{time.Now(), time.Now()})
+	_, err = c.retainAt(s, target, ship.RetentionTime{Wall: time.Now(), Slowest: time.Now()})
 	check(c.t, err)
 	c.killAll()
 	return x
 }
 
-func (x *lostCluster) pieces(name string, k records.Kind) []piece {
+func (x *lostCluster) pieces(name string, k records.Kind) []contents.Piece {
 	histories, err := historiesNamed(x.t.Context(), x.reader(), name)
 	check(x.t, err)
-	return histories[0].ofKind(k)
+	return histories[0].OfKind(k)
 }
 
 // flip changes a bit in each piece: in its first section, if it has several.
-func (x *lostCluster) flip(pieces ...piece) {
+func (x *lostCluster) flip(pieces ...contents.Piece) {
 	for _, p := range pieces {
-		path := filepath.Join(x.source.URL, p.object.Key)
+		path := filepath.Join(x.source.URL, p.Object.Key)
 		stored, err := os.ReadFile(path)
 		check(x.t, err)
-		stored[max(p.id().offset, 0)+10] ^= 1
+		stored[max(p.ID().Offset, 0)+10] ^= 1
 		check(x.t, os.WriteFile(path, stored, 0o600))
 	}
 }
@@ -142,16 +145,16 @@ func (x *lostCluster) flip(pieces ...piece) {
 // sortThrough sorts the packs, with b in front of the bucket.
 func (x *lostCluster) sortThrough(b *faultyBucket) error {
 	r := x.readerThrough(b)
-	packs, err := listPacks(x.t.Context(), r.bucket, r.timelineID)
+	packs, err := contents.ListPacks(x.t.Context(), r.Bucket, r.TimelineID)
 	check(x.t, err)
-	to := &target{bucket: b, timelineID: r.timelineID, settings: catalog.Backup{KeepSeconds: 3600}}
-	_, err = (&batch{limit: 1 << 20, log: func(string, ...any) {}}).sort(x.t.Context(), to, x.dir, packs)
+	to := &local.Target{Bucket: b, TimelineID: r.TimelineID, Settings: catalog.Backup{KeepSeconds: 3600}}
+	_, err = (&ship.Batch{Limit: 1 << 20, Log: func(string, ...any) {}}).Sort(x.t.Context(), to, x.dir, packs)
 	return err
 }
 
 // expectCluster expects a restore of the whole cluster in which each keyspace has the state after
 // the change with that number.
-func (x *lostCluster) expectCluster(r *Reader, at time.Time, wantErr error, want map[string]int) clusterReading {
+func (x *lostCluster) expectCluster(r *contents.Reader, at time.Time, wantErr error, want map[string]int) clusterReading {
 	x.t.Helper()
 	made, err := readCluster(x.t.Context(), r, at)
 	if !errors.Is(err, wantErr) {
@@ -168,7 +171,7 @@ func (x *lostCluster) expectCluster(r *Reader, at time.Time, wantErr error, want
 	return made
 }
 
-func (x *lostCluster) expectWholeCluster(r *Reader) clusterReading {
+func (x *lostCluster) expectWholeCluster(r *contents.Reader) clusterReading {
 	x.t.Helper()
 	return x.expectCluster(r, time.Time{}, nil, map[string]int{"a": 2, "b": 2})
 }
@@ -182,17 +185,17 @@ func (x *lostCluster) expectMentions(what any, parts ...string) {
 	}
 }
 
-func (x *lostCluster) latestFaults(r *Reader) (faults error) {
-	check(x.t, r.VerifyLatest(x.t.Context(), "", nil, func(v Verdict) { faults = errors.Join(faults, v.Err) }))
+func (x *lostCluster) latestFaults(r *contents.Reader) (faults error) {
+	check(x.t, r.VerifyLatest(x.t.Context(), "", nil, func(v contents.Verdict) { faults = errors.Join(faults, v.Err) }))
 	return faults
 }
 
 func (x *lostCluster) olderBaseIsUsedInstead() {
 	base := x.pieces("a", records.KindBase)[1]
 	x.flip(base)
-	x.expect("a", Moment{}, x.past["a"][2])
-	x.expectMentions(x.expectWholeCluster(x.reader()).notes, base.object.Key)
-	x.expectMentions(x.latestFaults(x.reader()), base.object.Key, "can be restored without it")
+	x.expect("a", contents.Moment{}, x.past["a"][2])
+	x.expectMentions(x.expectWholeCluster(x.reader()).notes, base.Object.Key)
+	x.expectMentions(x.latestFaults(x.reader()), base.Object.Key, "can be restored without it")
 }
 
 // The sorted object has only its later sections intact, and the packs only the first.
@@ -205,26 +208,26 @@ func (x *lostCluster) overlappingCopyIsUsedInstead() {
 	}
 	x.flip(x.pieces("a", records.KindBase)[2:]...)
 	for _, want := range x.past["a"] {
-		x.expect("a", Moment{Time: want.time}, want)
+		x.expect("a", contents.Moment{Time: want.time}, want)
 	}
 }
 
 func (x *lostCluster) damagedEndIsNamed() {
 	x.flip(x.pieces("a", records.KindChanges)[2])
 	before, last := x.past["a"][1], x.past["a"][2]
-	for _, m := range []Moment{{}, {Time: last.time}, {Revision: last.revision}} {
+	for _, m := range []contents.Moment{{}, {Time: last.time}, {Revision: last.revision}} {
 		_, err := x.restored("a", m)
 		x.expectMentions(err, "damaged", fmt.Sprint("--revision ", before.revision))
 	}
-	x.expect("a", Moment{Revision: before.revision}, before)
-	x.expect("a", Moment{Time: before.time}, before)
+	x.expect("a", contents.Moment{Revision: before.revision}, before)
+	x.expect("a", contents.Moment{Time: before.time}, before)
 	made := x.expectCluster(x.reader(), time.Time{}, errPartialRestore, map[string]int{"a": 1, "b": 2})
 	x.expectMentions(made.faults, "keyspace a ends early")
 }
 
 // Without the watermarks, only the pack itself shows that the last writes are lost.
 func (x *lostCluster) packWithoutAnIndexIsALoss() {
-	key := x.pieces("a", records.KindChanges)[2].object.Key
+	key := x.pieces("a", records.KindChanges)[2].Object.Key
 	check(x.t, os.Truncate(filepath.Join(x.source.URL, key), 10))
 	x.remove(x.files("whole")...)
 	made := x.expectCluster(x.reader(), time.Time{}, errPartialRestore, map[string]int{"a": 1, "b": 2})
@@ -233,13 +236,13 @@ func (x *lostCluster) packWithoutAnIndexIsALoss() {
 }
 
 func (x *lostCluster) lostTenantsStopNoOther() {
-	a, err := x.reader().readAccount(x.t.Context(), aboutGroups)
+	a, err := x.reader().ReadAccount(x.t.Context(), contents.AboutGroups)
 	check(x.t, err)
-	x.flip(slices.Concat(x.pieces("a", records.KindBase), a.storedSnapshots(1), []piece{lastPiece(a.catalogs)})...)
+	x.flip(slices.Concat(x.pieces("a", records.KindBase), a.StoredSnapshots(1), []contents.Piece{contents.LastPiece(a.Catalogs)})...)
 	made := x.expectCluster(x.reader(), time.Time{}, errPartialRestore, map[string]int{"b": 2})
 	x.expectMentions(made.faults, fmt.Sprintf("group %d is left out", x.groups["a"]),
 		"group 1 is left out", "a later catalog cannot be used")
-	if policy, err := x.reader().Terms(x.t.Context(), "a", x.groups["a"]); !errors.Is(err, ErrDamaged) {
+	if policy, err := x.reader().Terms(x.t.Context(), "a", x.groups["a"]); !errors.Is(err, contents.ErrDamaged) {
 		x.t.Errorf("an older catalog opens the keyspace again: %+v, %v", policy, err)
 	}
 }
@@ -273,7 +276,7 @@ func (x *lostCluster) flakyConnectionIsNotDamage() {
 
 func (x *lostCluster) badSectorIsNoDamage() {
 	check(x.t, x.sortThrough(&faultyBucket{}))
-	base := x.pieces("a", records.KindBase)[1].object.Key
+	base := x.pieces("a", records.KindBase)[1].Object.Key
 	r := x.readerThrough(&faultyBucket{respond: func(key string, _ int, body []byte) io.Reader {
 		if key == base {
 			return iotest.ErrReader(syscall.EIO)
@@ -281,7 +284,7 @@ func (x *lostCluster) badSectorIsNoDamage() {
 		return bytes.NewReader(body)
 	}})
 	x.expectMentions(x.expectWholeCluster(r).notes, base)
-	if err := x.latestFaults(r); err == nil || IsUnsound(err) {
+	if err := x.latestFaults(r); err == nil || contents.IsUnsound(err) {
 		x.t.Errorf("verify says %v", err)
 	}
 }
@@ -289,7 +292,7 @@ func (x *lostCluster) badSectorIsNoDamage() {
 func (x *lostCluster) packsAreFetchedOnce() {
 	b := &faultyBucket{}
 	r := x.readerThrough(b)
-	r.freeSpace = func(string) (int64, error) { return 1 << 40, nil }
+	r.FreeSpace = func(string) (int64, error) { return 1 << 40, nil }
 	x.expectWholeCluster(r)
 	for key, n := range b.gets {
 		if n > 2 && strings.Contains(key, "/packs/") { // its index, and then all of it
@@ -310,27 +313,27 @@ func (x *lostCluster) verifyReportsMissingObjects() {
 }
 
 func (x *lostCluster) tooLittleSpaceIsRefused() {
-	r, free := x.reader(), int64(scratchReserve+100)
-	r.freeSpace = func(string) (int64, error) { return free, nil }
-	_, err := r.Restore(x.t.Context(), "a", Moment{})
+	r, free := x.reader(), int64(contents.ScratchReserve+100)
+	r.FreeSpace = func(string) (int64, error) { return free, nil }
+	_, err := r.Restore(x.t.Context(), "a", contents.Moment{})
 	x.expectMentions(err, "keyspace a needs 49 MiB")
 	free += 1 << 16
 	x.expectWholeCluster(r)
 
 	files := map[string]bool{}
-	r.freeSpace = func(dir string) (int64, error) {
+	r.FreeSpace = func(dir string) (int64, error) {
 		files[dir] = true
 		return 1 << 40, nil
 	}
-	check(x.t, r.Verify(x.t.Context(), "a", nil, func(v Verdict) { check(x.t, v.Err) }))
+	check(x.t, r.Verify(x.t.Context(), "a", nil, func(v contents.Verdict) { check(x.t, v.Err) }))
 	delete(files, "")
 	if len(files) < 4 { // the scratch space, its probe, and a store for each base
 		x.t.Errorf("verify lets one file grow through all bases: %v", files)
 	}
 
-	r.tempDir = filepath.Join(x.dir, "absent")
-	err = r.Verify(x.t.Context(), "", nil, func(v Verdict) { x.t.Errorf("%+v", v) })
-	if !errors.Is(err, ErrScratch) {
+	r.TempDir = filepath.Join(x.dir, "absent")
+	err = r.Verify(x.t.Context(), "", nil, func(v contents.Verdict) { x.t.Errorf("%+v", v) })
+	if !errors.Is(err, contents.ErrScratch) {
 		x.t.Errorf("without scratch space: %v", err)
 	}
 }
@@ -352,7 +355,7 @@ func (x *lostCluster) earlierMomentKeepsRevocations() {
 	}
 
 	_, err := r.Saved(x.t.Context(), time.Unix(1, 0))
-	if !errors.Is(err, ErrNoMoment) {
+	if !errors.Is(err, contents.ErrNoMoment) {
 		x.t.Errorf("before the backup began: %v", err)
 	}
 }
@@ -402,7 +405,7 @@ func (x *lostCluster) predecessorIsNotTheLatest() {
 	check(x.t, x.sortThrough(&faultyBucket{}))
 	check(x.t, os.RemoveAll(x.files("keyspaces/b")[0]))
 	r, ctx := x.reader(), x.t.Context()
-	s, err := r.Restore(ctx, "a", Moment{})
+	s, err := r.Restore(ctx, "a", contents.Moment{})
 	check(x.t, err)
 	defer s.Close()
 
@@ -410,24 +413,24 @@ func (x *lostCluster) predecessorIsNotTheLatest() {
 		Kind:     records.KindBase,
 		Group:    1,
 		Name:     "b",
-		To:       s.index,
+		To:       s.Index,
 		Revision: s.Revision,
 		First:    1,
 		Last:     1,
 	}
-	check(x.t, putObject(
+	check(x.t, contents.PutObject(
 		ctx,
-		r.bucket,
-		e.Key(r.timelineID),
-		records.ObjectWriter{Index: records.Index{Cluster: r.timelineID}},
+		r.Bucket,
+		e.Key(r.TimelineID),
+		records.ObjectWriter{Index: records.Index{Cluster: r.TimelineID}},
 		func(w *records.ObjectWriter) error {
-			return w.Add(e, records.Ties{}, s.machine.WriteState)
+			return w.Add(e, records.Ties{}, s.Machine.WriteState)
 		},
 	))
-	_, err = x.restored("b", Moment{})
+	_, err = x.restored("b", contents.Moment{})
 	x.expectMentions(err, "gives the one before")
-	x.expect("b", Moment{Time: timeAt(e.Last)}, x.past["a"][2])
-	if _, err := x.restored("b", Moment{Revision: 2}); !errors.Is(err, ErrNoMoment) {
+	x.expect("b", contents.Moment{Time: contents.TimeAt(e.Last)}, x.past["a"][2])
+	if _, err := x.restored("b", contents.Moment{Revision: 2}); !errors.Is(err, contents.ErrNoMoment) {
 		x.t.Errorf("a revision of the lost keyspace gives %v", err)
 	}
 }
@@ -435,9 +438,9 @@ func (x *lostCluster) predecessorIsNotTheLatest() {
 func (x *lostCluster) lossShowsWithoutAnAudit() {
 	x.remove(x.files("whole")...)
 	r, bases := x.reader(), x.pieces("a", records.KindBase)
-	lose := func(p piece) {
-		_, err := r.readPacks(x.t.Context())
-		check(x.t, errors.Join(err, r.repack(x.t.Context(), p.object, func(s records.LocatedSection) bool {
+	lose := func(p contents.Piece) {
+		_, err := r.ReadPacks(x.t.Context())
+		check(x.t, errors.Join(err, r.Repack(x.t.Context(), p.Object, func(s records.LocatedSection) bool {
 			return s.Extent == p.Extent
 		})))
 	}
@@ -455,9 +458,9 @@ func (x *lostCluster) printedTimesLeadToTheirRevisions() {
 		spans[0].FromRevision: spans[0].From,
 		spans[0].ToRevision:   spans[0].To,
 	} {
-		printed, err := time.Parse(time.RFC3339, formatTime(at.UnixMilli()))
+		printed, err := time.Parse(time.RFC3339, contents.FormatTime(at.UnixMilli()))
 		check(x.t, err)
-		got, err := x.restored("b", Moment{Time: printed})
+		got, err := x.restored("b", contents.Moment{Time: printed})
 		if err != nil || got.revision != revision || spans[0].Lost {
 			x.t.Errorf("%v of %+v leads to revision %d, %v", printed, spans[0], got.revision, err)
 		}
@@ -466,7 +469,7 @@ func (x *lostCluster) printedTimesLeadToTheirRevisions() {
 
 func (x *lostCluster) emptyTimelineIsNotTheLatest() {
 	r := x.reader()
-	check(x.t, r.bucket.Put(
+	check(x.t, r.Bucket.Put(
 		x.t.Context(),
 		records.SeriesEntry{
 			Timeline: records.NewTimelineID(),
@@ -476,9 +479,9 @@ func (x *lostCluster) emptyTimelineIsNotTheLatest() {
 		}.Key(),
 		strings.NewReader("test"),
 	))
-	got, err := chooseTimeline(x.t.Context(), r.bucket, Source{Timeline: LatestTimeline})
-	if err != nil || got.id != r.timelineID {
-		x.t.Errorf("the latest is %v, %v", got.id, err)
+	got, err := contents.ChooseTimeline(x.t.Context(), r.Bucket, contents.Source{Timeline: contents.LatestTimeline})
+	if err != nil || got.ID != r.TimelineID {
+		x.t.Errorf("the latest is %v, %v", got.ID, err)
 	}
 }
 
@@ -496,10 +499,10 @@ type faultyBucket struct {
 	listings int
 }
 
-func (x *lostCluster) readerThrough(b *faultyBucket) *Reader {
+func (x *lostCluster) readerThrough(b *faultyBucket) *contents.Reader {
 	r := x.reader()
-	b.Bucket, b.gets = r.bucket.(retryingBucket).Bucket, map[string]int{}
-	r.bucket = retryingBucket{b}
+	b.Bucket, b.gets = r.Bucket.(contents.RetryingBucket).Bucket, map[string]int{}
+	r.Bucket = contents.RetryingBucket{Bucket: b}
 	return r
 }
 
@@ -510,7 +513,7 @@ func (b *faultyBucket) Get(ctx context.Context, key string, offset, length int64
 	if b.respond == nil {
 		return b.Bucket.Get(ctx, key, offset, length)
 	}
-	body, err := Fetch(ctx, b.Bucket, key, offset, length)
+	body, err := contents.Fetch(ctx, b.Bucket, key, offset, length)
 	if err != nil {
 		return nil, err
 	}

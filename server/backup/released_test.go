@@ -16,6 +16,7 @@ import (
 
 	"flotilla/internal/format/state"
 	"flotilla/server/backup/bucket"
+	"flotilla/server/backup/internal/contents"
 )
 
 // releasedState is what a keyspace has answered at Time, or at its end if that is zero. Keys maps
@@ -37,13 +38,13 @@ func TestBackupsOfReleasesRestoreExactly(t *testing.T) {
 			dir := filepath.Join("testdata", "released", release)
 			states, err := os.ReadFile(filepath.Join(dir, "states.jsonl"))
 			check(t, err)
-			c := &cluster{t: t, source: Source{Location: bucket.Location{URL: t.TempDir()}, TempDir: t.TempDir()}}
+			c := &cluster{t: t, source: contents.Source{Location: bucket.Location{URL: t.TempDir()}, TempDir: t.TempDir()}}
 			check(t, os.CopyFS(c.source.URL, os.DirFS(filepath.Join(dir, "bucket"))))
 
 			for line := range bytes.Lines(states) {
 				var want releasedState
 				check(t, json.Unmarshal(line, &want))
-				s, err := c.reader().Restore(t.Context(), want.Name, Moment{Time: want.Time})
+				s, err := c.reader().Restore(t.Context(), want.Name, contents.Moment{Time: want.Time})
 				check(t, err)
 				if got := keysOf(t, s); s.Revision != want.Revision || !maps.Equal(got, want.Keys) {
 					t.Errorf("the restore has revision %d with %v, want %+v", s.Revision, got, want)
@@ -59,7 +60,7 @@ func TestBackupsOfReleasesRestoreExactly(t *testing.T) {
 }
 
 // keysOf returns the keys of s as in releasedState, without those that only give it its size.
-func keysOf(t *testing.T, s *State) map[string]string {
+func keysOf(t *testing.T, s *contents.State) map[string]string {
 	var stream bytes.Buffer
 	_, err := s.WriteTo(&stream)
 	check(t, err)

@@ -17,17 +17,19 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/host/cluster/clocks"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/ship"
 )
 
 // These tests are of keyspaces that a restore replaces. They are here because this package has
 // whole nodes on a simulated clock.
 
 // replace has node s restore a keyspace to the state that group from has there.
-func (c *cluster) replace(s *Shipper, name string, from flotilla.GroupID) flotilla.Imported {
+func (c *cluster) replace(s *ship.Shipper, name string, from flotilla.GroupID) flotilla.Imported {
 	c.t.Helper()
 	var saved bytes.Buffer
-	check(c.t, s.keyspaces.Store().Lookup(from).WriteState(&saved))
-	made, err := s.host.Admin().RestoreKeyspace(
+	check(c.t, s.Keyspaces.Store().Lookup(from).WriteState(&saved))
+	made, err := s.Host.Admin().RestoreKeyspace(
 		c.t.Context(),
 		name,
 		&saved,
@@ -38,10 +40,10 @@ func (c *cluster) replace(s *Shipper, name string, from flotilla.GroupID) flotil
 }
 
 // write proposes a command at node s, and returns the keyspace's refusal too.
-func (c *cluster) write(s *Shipper, g flotilla.GroupID, command []byte) error {
+func (c *cluster) write(s *ship.Shipper, g flotilla.GroupID, command []byte) error {
 	ctx, cancel := context.WithTimeout(c.t.Context(), 10*time.Second)
 	defer cancel()
-	result, err := s.keyspaces.Propose(ctx, s.host.Group(g), command)
+	result, err := s.Keyspaces.Propose(ctx, s.Host.Group(g), command)
 	if err == nil {
 		_, err = mvccwire.ReadAnswer(result.Value)
 	}
@@ -54,7 +56,7 @@ func TestLateOrderDiscardsNoReplacedKeyspaceThatHasAQuorum(t *testing.T) {
 		old, s := c.create("a"), c.nodes[1]
 		c.apply(old, put("k", "saved", 0))
 		c.replace(s, "a", old)
-		replica, _ := s.host.Replica(old)
+		replica, _ := s.Host.Replica(old)
 		planned := ops.LostState{Named: true, Group: old, LastTerm: replica.Term}
 
 		operator := c.dial(1)
@@ -63,7 +65,7 @@ func TestLateOrderDiscardsNoReplacedKeyspaceThatHasAQuorum(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), "it has a quorum") {
 			t.Errorf("the order gives %v", err)
 		}
-		if s.host.View().NameOf(old) == "" {
+		if s.Host.View().NameOf(old) == "" {
 			t.Error("the replaced keyspace is gone")
 		}
 	})
@@ -83,7 +85,7 @@ func TestNodeThatMissesARestoreAcknowledgesNoWrite(t *testing.T) {
 			t.Errorf("the notes: %s", notes)
 		}
 
-		if name := stale.host.View().NameOf(old); name != "a" {
+		if name := stale.Host.View().NameOf(old); name != "a" {
 			t.Fatalf("node 3 knows it as %s", name)
 		}
 
@@ -94,7 +96,7 @@ func TestNodeThatMissesARestoreAcknowledgesNoWrite(t *testing.T) {
 		// the catalog meanwhile.
 		for _, command := range [][]byte{addUser, put("k", "later", 0)} {
 			err := c.write(stale, old, command)
-			if err != mvccwire.ErrRetired && stale.host.View().NameOf(old) == "a" {
+			if err != mvccwire.ErrRetired && stale.Host.View().NameOf(old) == "a" {
 				t.Errorf("op %d at the node that is cut off: %v", command[0], err)
 			}
 		}
@@ -110,8 +112,8 @@ func TestRetiredKeyspaceThatHasItsNameTakesWrites(t *testing.T) {
 	})
 }
 
-func warnsOfReplaced(s *Shipper) bool {
-	return slices.ContainsFunc(s.keyspaces.Findings(), func(f protocol.Finding) bool {
+func warnsOfReplaced(s *ship.Shipper) bool {
+	return slices.ContainsFunc(s.Keyspaces.Findings(), func(f protocol.Finding) bool {
 		return f.Code == "replaced_kept" && strings.Contains(f.Text, "a-replaced-")
 	})
 }
@@ -127,7 +129,7 @@ func TestReplacedKeyspaceGoesAfterADay(t *testing.T) {
 		c.remove(filepath.Join(c.dir, "1", clocks.File))
 		c.startAll()
 		c.wait(90 * time.Second)
-		if isDeleted(c.nodes[1].host.View(), old) {
+		if contents.IsDeleted(c.nodes[1].Host.View(), old) {
 			t.Error("it went early")
 		}
 		if warnsOfReplaced(c.nodes[1]) {
@@ -136,10 +138,10 @@ func TestReplacedKeyspaceGoesAfterADay(t *testing.T) {
 
 		c.wait(2 * time.Minute)
 		s := c.nodes[1]
-		if !isDeleted(s.host.View(), old) ||
-			s.keyspaces.Store().Lookup(old) != nil ||
-			s.host.View().NameOf(made.Group) != "a" {
-			t.Errorf("after a day there are %v", s.host.View().Keyspaces())
+		if !contents.IsDeleted(s.Host.View(), old) ||
+			s.Keyspaces.Store().Lookup(old) != nil ||
+			s.Host.View().NameOf(made.Group) != "a" {
+			t.Errorf("after a day there are %v", s.Host.View().Keyspaces())
 		}
 	})
 }
@@ -147,7 +149,7 @@ func TestReplacedKeyspaceGoesAfterADay(t *testing.T) {
 func TestWritesOfAMajorityThatMissesARestoreAreKept(t *testing.T) {
 	simulateRunning(t, 5, func(t *testing.T, c *cluster) {
 		old := c.create("a")
-		entry, _ := c.leader(old).host.View().FindGroup(old)
+		entry, _ := c.leader(old).Host.View().FindGroup(old)
 		near, far := entry.Voters[0], entry.Voters[1:]
 		c.lead(0, near)
 		c.lead(old, far[0])
@@ -170,23 +172,23 @@ func TestWritesOfAMajorityThatMissesARestoreAreKept(t *testing.T) {
 		c.wait(25 * time.Hour)
 		c.startAll()
 		c.wait(90 * time.Second)
-		if isDeleted(c.nodes[near].host.View(), old) {
+		if contents.IsDeleted(c.nodes[near].Host.View(), old) {
 			t.Fatal("the only keyspace with an acknowledged write has expired")
 		}
 
-		copied, err := c.leader(old).keyspaces.Lifecycle().Copy(t.Context(), c.leader(old).host.View().NameOf(old), "rescued", 0)
+		copied, err := c.leader(old).Keyspaces.Lifecycle().Copy(t.Context(), c.leader(old).Host.View().NameOf(old), "rescued", 0)
 		if err != nil || copied.Revision != 2 {
 			t.Errorf("its copy is %+v, %v", copied, err)
 		}
 
 		for id, s := range c.nodes {
 			if !warnsOfReplaced(s) {
-				t.Errorf("node %d finds only %v", id, s.keyspaces.Findings())
+				t.Errorf("node %d finds only %v", id, s.Keyspaces.Findings())
 			}
 		}
 
 		s := c.nodes[near]
-		check(t, s.host.Admin().DeleteKeyspace(t.Context(), s.host.View().NameOf(old)))
+		check(t, s.Host.Admin().DeleteKeyspace(t.Context(), s.Host.View().NameOf(old)))
 		c.wait(time.Second)
 		if warnsOfReplaced(s) {
 			t.Error("status warns of a keyspace that was deleted")
@@ -202,16 +204,16 @@ func TestKeyspaceThatIsReplacedBeforeItsFirstBase(t *testing.T) {
 		c.setBucketUp(false)
 		second := c.replace(s, name, first).Group
 		between := c.apply(second, put("k", "1", 0))
-		c.wait(3 * shipInterval)
+		c.wait(3 * contents.ShipInterval)
 		c.replace(s, name, first)
 		c.setBucketUp(true)
-		c.wait(2 * shipInterval)
-		got, err := c.restored(name, Moment{Revision: between.revision})
+		c.wait(2 * contents.ShipInterval)
+		got, err := c.restored(name, contents.Moment{Revision: between.revision})
 		if err != nil || got.revision != between.revision {
 			t.Errorf("revision %d for %d, %v", got.revision, between.revision, err)
 		}
 
-		if got, err := c.restored(name, Moment{Time: between.time}); err == nil && got.revision != between.revision {
+		if got, err := c.restored(name, contents.Moment{Time: between.time}); err == nil && got.revision != between.revision {
 			t.Errorf("an earlier keyspace stands in with revision %d", got.revision)
 		}
 		spans, err := c.reader().List(t.Context(), "")

@@ -14,7 +14,9 @@ import (
 	"flotilla/internal/admin/saved"
 	"flotilla/internal/testutil/s3test"
 	"flotilla/server/backup/bucket"
+	"flotilla/server/backup/internal/contents"
 	"flotilla/server/backup/internal/records"
+	"flotilla/server/backup/internal/ship"
 )
 
 // downloadAll returns the content of the objects below a folder, by key.
@@ -22,7 +24,7 @@ func downloadAll(t *testing.T, b bucket.Bucket, folder string) map[string][]byte
 	objects := map[string][]byte{}
 	for o, err := range b.List(t.Context(), folder) {
 		check(t, err)
-		objects[o.Key], err = Fetch(t.Context(), b, o.Key, 0, o.Size)
+		objects[o.Key], err = contents.Fetch(t.Context(), b, o.Key, 0, o.Size)
 		check(t, err)
 	}
 	return objects
@@ -52,25 +54,25 @@ func TestCopyWithAnOlderInventoryRestoresItsNewestState(t *testing.T) {
 				g := begin(c)
 				to := c.openTarget()
 				c.sort()
-				older := downloadAll(t, to.bucket, records.InventoryFolder(to.timelineID))
+				older := downloadAll(t, to.Bucket, records.InventoryFolder(to.TimelineID))
 				want := c.apply(g, put("k", "later", 0))
-				c.wait(shipInterval)
+				c.wait(contents.ShipInterval)
 				c.sort()
 				c.expectSameEnd(true)
 
 				// The copy is laid over the original, and then takes its location.
-				uploadAll(t, to.bucket, older)
+				uploadAll(t, to.Bucket, older)
 				c.expectSameEnd(false)
 				dropInventory(t, to)
-				uploadAll(t, to.bucket, older)
-				c.expect("a", Moment{}, want)
+				uploadAll(t, to.Bucket, older)
+				c.expect("a", contents.Moment{}, want)
 
 				// A cluster that goes on in the copy must not seal what it merges.
 				c.apply(g, put("k", "last", 0))
-				c.wait(shipInterval)
+				c.wait(contents.ShipInterval)
 				c.sort()
 				c.expectSameEnd(false)
-				check(t, c.nodes[1].auditor.audit(t.Context(), to))
+				check(t, c.nodes[1].Auditor.Audit(t.Context(), to))
 				c.expectSameEnd(true)
 			})
 		})
@@ -130,11 +132,11 @@ func TestSortingHasABrokenSealRenewed(t *testing.T) {
 		g := c.createBackedUp("a")
 		for range 2 {
 			c.apply(g, put("k", "v", 0))
-			c.wait(shipInterval)
+			c.wait(contents.ShipInterval)
 			c.sort()
 			c.breakSeal()
 			c.sort()
-			c.wait(2 * shipInterval)
+			c.wait(2 * contents.ShipInterval)
 			c.expectSameEnd(true)
 		}
 	})
@@ -145,13 +147,13 @@ func TestStartOfAnyNodeHasABrokenSealRenewed(t *testing.T) {
 		c.createBackedUp("a")
 		c.sort()
 		other := flotilla.NodeID(1)
-		if c.nodes[other].isCoordinator() {
+		if c.nodes[other].IsCoordinator() {
 			other = 2
 		}
 		c.kill(other)
 		c.breakSeal()
 		c.start(other)
-		c.wait(sealCheckDelay + 3*shipInterval)
+		c.wait(ship.SealCheckDelay + 3*contents.ShipInterval)
 		c.expectSameEnd(true)
 	})
 }

@@ -17,6 +17,8 @@ import (
 	"flotilla/internal/inside"
 	"flotilla/internal/testutil/sparse"
 	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/ship"
 )
 
 // rehearseRecovery recovers a clone of node 1 without the other nodes, and writes to the keyspace g
@@ -32,7 +34,7 @@ func (c *cluster) rehearseRecovery(g flotilla.GroupID, reachesBackup bool) {
 	c.setBucketUp(reachesBackup)
 	clone.start(1)
 	clone.recoverWithout([]flotilla.NodeID{2, 3})
-	err := recoverInPlace(c.t.Context(), groupsAt(clone.nodes[1].host), g)
+	err := recoverInPlace(c.t.Context(), groupsAt(clone.nodes[1].Host), g)
 	check(c.t, err)
 	clone.putAndShip(g, "rehearsed")
 	clone.killAll()
@@ -53,19 +55,19 @@ func TestBackupGoesOnAfterARehearsedRecovery(t *testing.T) {
 		// This is the known gap: the real nodes are down, so the clone shuts them out.
 		c.rehearseRecovery(g, true)
 		unshipped := c.putAndShip(g, "shut out")
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		if codes := c.findings(); !slices.Contains(codes, "backup_failing") {
 			t.Errorf("after a clone with the backup, the findings are %v", codes)
 		}
 
 		c.moveBackup()
-		c.expect("a", Moment{}, unshipped)
+		c.expect("a", contents.Moment{}, unshipped)
 		c.writeAndExpect(g, "at another place")
 
 		// The former location has the clone's write, which the real cluster lacks.
 		c.expectMissingWrites("a")
-		c.retry(func(ctx context.Context, s *Shipper) error {
-			_, err := s.missingWrites.handleSettleMissingWrites(ctx, ops.MissingWritesRequest{})
+		c.retry(func(ctx context.Context, s *ship.Shipper) error {
+			_, err := s.MissingWrites.HandleSettleMissingWrites(ctx, ops.MissingWritesRequest{})
 			return err
 		})
 		c.expectMissingWrites()
@@ -140,13 +142,13 @@ func TestListAndAccessShowACatalogOfLostNodesAfterARestore(t *testing.T) {
 				}
 				// Catalogs are ordered by their index. A restore notices one of the lost nodes
 				// that is out of order, so put theirs after the survivor's.
-				own, _ := c.nodes[1].host.Replica(wire.MetadataGroup)
+				own, _ := c.nodes[1].Host.Replica(wire.MetadataGroup)
 				lost.growCatalogLog(own.Applied + 10)
-				check(t, inside.Admin(lost.nodes[2].host).SetKeyspaceOpen(t.Context(), "a", true))
+				check(t, inside.Admin(lost.nodes[2].Host).SetKeyspaceOpen(t.Context(), "a", true))
 				lost.create("stray")
-				c.wait(shipInterval) // the lost nodes ship, unless they are shut out
+				c.wait(contents.ShipInterval) // the lost nodes ship, unless they are shut out
 				at := time.Now()
-				c.wait(4 * shipInterval) // the survivor finds any upload, and begins a new life
+				c.wait(4 * contents.ShipInterval) // the survivor finds any upload, and begins a new life
 				lost.killAll()
 				c.killAll()
 

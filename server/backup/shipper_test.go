@@ -14,6 +14,8 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/testutil/testenv"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/ship"
 )
 
 // randomCommand returns a put, a delete, or a change of leases or users. The last two make no
@@ -58,7 +60,7 @@ func TestEveryMomentCanBeRestored(t *testing.T) {
 						c.start(down)
 						down = 0
 					} else {
-						down = c.leader(g).host.NodeID()
+						down = c.leader(g).Host.NodeID()
 						c.kill(down)
 					}
 				}
@@ -67,12 +69,12 @@ func TestEveryMomentCanBeRestored(t *testing.T) {
 
 			c.setBucketUp(true)
 			c.leader(g)
-			c.wait(3 * shipInterval)
+			c.wait(3 * contents.ShipInterval)
 			c.killAll()
 			for i, m := range past {
-				c.expect("a", Moment{Time: m.time}, m)
+				c.expect("a", contents.Moment{Time: m.time}, m)
 				if i > 0 && m.revision > past[i-1].revision {
-					c.expect("a", Moment{Revision: m.revision}, m)
+					c.expect("a", contents.Moment{Revision: m.revision}, m)
 				}
 			}
 			if compared, faults := c.verify(); faults != nil || compared == 0 {
@@ -87,21 +89,21 @@ func TestEveryMomentCanBeRestored(t *testing.T) {
 func TestLateReplicaShipsTheRealTimes(t *testing.T) {
 	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")
-		late := c.leader(g).host.NodeID()
+		late := c.leader(g).Host.NodeID()
 		c.kill(late)
 		c.setBucketUp(false)
 		first := c.apply(g, put("k", "1", 0))
 		c.apply(g, put("k", "2", 0))
 		c.start(late)
-		c.retry(func(ctx context.Context, _ *Shipper) error {
+		c.retry(func(ctx context.Context, _ *ship.Shipper) error {
 			if s := c.leader(g); s != c.nodes[late] {
-				return errors.Join(s.host.Admin().TransferLeader(ctx, g, late), errors.New("another node leads"))
+				return errors.Join(s.Host.Admin().TransferLeader(ctx, g, late), errors.New("another node leads"))
 			}
 			return nil
 		})
 		c.setBucketUp(true)
-		c.wait(2 * shipInterval)
-		c.expect("a", Moment{Time: first.time}, first)
+		c.wait(2 * contents.ShipInterval)
+		c.expect("a", contents.Moment{Time: first.time}, first)
 	})
 }
 
@@ -114,8 +116,8 @@ func TestTimesOutliveACrashOfAllReplicas(t *testing.T) {
 		c.killAll()
 		c.startAll()
 		c.setBucketUp(true)
-		c.wait(3 * shipInterval)
-		c.expect("a", Moment{Time: first.time}, first)
+		c.wait(3 * contents.ShipInterval)
+		c.expect("a", contents.Moment{Time: first.time}, first)
 	})
 }
 
@@ -124,33 +126,33 @@ func TestOutageIsReportedAndCaughtUp(t *testing.T) {
 		g := c.createBackedUp("a")
 		c.setBucketUp(false)
 		m := c.apply(g, put("k", "1", 0))
-		c.wait(lateAfter)
-		f := c.nodes[1].reporter.keyspaceStatus(g)
+		c.wait(ship.LateAfter)
+		f := c.nodes[1].Reporter.KeyspaceStatus(g)
 		if !slices.Equal(c.findings(), []string{"backup_behind", "backup_unguarded", "backup_failing"}) ||
 			f.BehindSeconds < 60 ||
 			f.Error == "" {
 			t.Errorf("during the outage: %v, %+v", c.findings(), f)
 		}
 		c.setBucketUp(true)
-		c.wait(2 * shipInterval)
-		if f := c.nodes[1].reporter.keyspaceStatus(g); c.findings() != nil || f.BehindSeconds != 0 || f.Revision != m.revision {
+		c.wait(2 * contents.ShipInterval)
+		if f := c.nodes[1].Reporter.KeyspaceStatus(g); c.findings() != nil || f.BehindSeconds != 0 || f.Revision != m.revision {
 			t.Errorf("after the outage: %v, %+v", c.findings(), f)
 		}
-		c.expect("a", Moment{}, m)
+		c.expect("a", contents.Moment{}, m)
 	})
 }
 
 func TestKeyspaceWithoutABaseIsBehind(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.create("a")
-		check(t, c.leader(g).configurer.Configure(t.Context(), catalog.Backup{To: c.source.URL}))
-		if f := c.nodes[1].reporter.keyspaceStatus(g); f == nil || f.BehindSeconds == 0 {
+		check(t, c.leader(g).Configurer.Configure(t.Context(), catalog.Backup{To: c.source.URL}))
+		if f := c.nodes[1].Reporter.KeyspaceStatus(g); f == nil || f.BehindSeconds == 0 {
 			t.Errorf("before the first round: %+v", f)
 		}
 		c.setBucketUp(false)
 		c.wait(time.Second)
-		if c.nodes[1].reporter.keyspaceStatus(g).BehindSeconds < 1 {
-			t.Errorf("a second later: %+v", c.nodes[1].reporter.keyspaceStatus(g))
+		if c.nodes[1].Reporter.KeyspaceStatus(g).BehindSeconds < 1 {
+			t.Errorf("a second later: %+v", c.nodes[1].Reporter.KeyspaceStatus(g))
 		}
 	})
 }
@@ -159,12 +161,12 @@ func TestFirstBackupGetsMoreTime(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.create("a")
 		s := c.nodes[1]
-		check(t, c.leader(g).configurer.Configure(t.Context(), catalog.Backup{To: c.source.URL}))
-		s.reporter.keyspaceStatus(g) // notices the new backup
-		for _, waited := range []time.Duration{2 * lateAfter, firstLateAfter} {
-			s.positions.markPending(g, time.Now().Add(-waited).UnixMilli())
-			names, worst := s.reporter.laggingKeyspaces()
-			if (len(names) > 0) != (waited == firstLateAfter) || worst < waited.Seconds() {
+		check(t, c.leader(g).Configurer.Configure(t.Context(), catalog.Backup{To: c.source.URL}))
+		s.Reporter.KeyspaceStatus(g) // notices the new backup
+		for _, waited := range []time.Duration{2 * ship.LateAfter, ship.FirstLateAfter} {
+			s.Positions.MarkPending(g, time.Now().Add(-waited).UnixMilli())
+			names, worst := s.Reporter.LaggingKeyspaces()
+			if (len(names) > 0) != (waited == ship.FirstLateAfter) || worst < waited.Seconds() {
 				t.Errorf("after %v, %v are late, and the lag is %v s", waited, names, worst)
 			}
 		}
@@ -181,7 +183,7 @@ func TestIdleBackupOnlyBeats(t *testing.T) {
 		c.wait(3 * time.Minute)
 		// Each beat takes two reads before it, the write, and a read after it. The markers of
 		// recoveries are listed once a minute.
-		const ofHeartbeat = int64(4*(3*time.Minute/heartbeatInterval)) + 3
+		const ofHeartbeat = int64(4*(3*time.Minute/contents.HeartbeatInterval)) + 3
 		if c.requests()-before > ofHeartbeat || len(c.files("packs/*")) != 0 {
 			t.Errorf("%d requests while idle, and the packs %v", c.requests()-before, c.files("packs/*"))
 		}
@@ -189,7 +191,7 @@ func TestIdleBackupOnlyBeats(t *testing.T) {
 		was := stored()
 		c.killAll()
 		c.startAll()
-		c.wait(3 * shipInterval)
+		c.wait(3 * contents.ShipInterval)
 		if !slices.Equal(stored(), was) {
 			t.Errorf("a restart has made %v of %v", stored(), was)
 		}
@@ -200,12 +202,12 @@ func TestIdleBackupOnlyBeats(t *testing.T) {
 func TestLargeBase(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.create("a")
-		based := c.apply(g, put("large", strings.Repeat("x", 2*maxPackedBase), 0))
+		based := c.apply(g, put("large", strings.Repeat("x", 2*ship.MaxPackedBase), 0))
 		c.configure(catalog.Backup{})
 		later := c.apply(g, put("k", "1", 0))
-		c.wait(shipInterval)
-		c.expect("a", Moment{Revision: based.revision}, based)
-		c.expect("a", Moment{}, later)
+		c.wait(contents.ShipInterval)
+		c.expect("a", contents.Moment{Revision: based.revision}, based)
+		c.expect("a", contents.Moment{}, later)
 		if bases := c.files("keyspaces/a/*/base-*"); len(bases) != 1 {
 			t.Errorf("bases: %v", bases)
 		}
@@ -217,25 +219,25 @@ func TestRetention(t *testing.T) {
 		g, still := c.create("a"), c.apply(c.create("still"), put("k", "1", 0))
 		gone := c.apply(c.create("gone"), put("k", "1", 0))
 		c.configure(catalog.Backup{KeepSeconds: 60})
-		check(t, c.nodes[1].host.Admin().DeleteKeyspace(t.Context(), "gone"))
+		check(t, c.nodes[1].Host.Admin().DeleteKeyspace(t.Context(), "gone"))
 		var past []recordedState
 		for i := range 20 {
 			past = append(past, c.apply(g, put("k", fmt.Sprint(i), 0)))
 			c.wait(9 * time.Second)
 			if i == 4 {
-				c.expect("gone", Moment{}, gone)
+				c.expect("gone", contents.Moment{}, gone)
 			}
 		}
 
 		c.killAll()
 		for _, m := range past {
 			if time.Since(m.time) <= time.Minute {
-				c.expect("a", Moment{Time: m.time}, m)
+				c.expect("a", contents.Moment{Time: m.time}, m)
 			}
 		}
 
-		c.expect("still", Moment{}, still)
-		if _, err := c.restored("a", Moment{Time: past[0].time}); !errors.Is(err, ErrNoMoment) {
+		c.expect("still", contents.Moment{}, still)
+		if _, err := c.restored("a", contents.Moment{Time: past[0].time}); !errors.Is(err, contents.ErrNoMoment) {
 			t.Errorf("a moment of three retentions ago: %v", err)
 		}
 		if left := c.files("keyspaces/gone/*/*"); len(left) > 0 {
@@ -253,12 +255,12 @@ func TestConfigureRefuses(t *testing.T) {
 			"cannot write to":               {To: "/dev/null/backups", KeepSeconds: 60, EverySeconds: 60},
 			"cannot read":                   {To: "/dev/null/backups"},
 		} {
-			err := c.nodes[1].configurer.Configure(t.Context(), b)
+			err := c.nodes[1].Configurer.Configure(t.Context(), b)
 			if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "SECRET") {
 				t.Errorf("%+v: %v", b, err)
 			}
 		}
-		if b := c.nodes[1].host.View().Backup(); !b.IsZero() {
+		if b := c.nodes[1].Host.View().Backup(); !b.IsZero() {
 			t.Errorf("the settings are %+v", b)
 		}
 	})
@@ -270,34 +272,34 @@ func TestPredecessorIsNotRestoredBeforeTheFirstBase(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")
 		old := c.apply(g, put("k", "old", 0))
-		c.wait(2 * shipInterval)
-		check(t, c.nodes[1].host.Admin().DeleteKeyspace(t.Context(), "a"))
+		c.wait(2 * contents.ShipInterval)
+		check(t, c.nodes[1].Host.Admin().DeleteKeyspace(t.Context(), "a"))
 		c.wait(time.Millisecond) // the deletion begins a round
 		c.setBucketUp(false)
 		unshipped := c.apply(c.create("a"), put("k", "new", 0))
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		c.setBucketUp(true)
-		c.wait(2 * shipInterval)
-		if got, err := c.restored("a", Moment{Time: unshipped.time}); !errors.Is(err, ErrNoMoment) {
+		c.wait(2 * contents.ShipInterval)
+		if got, err := c.restored("a", contents.Moment{Time: unshipped.time}); !errors.Is(err, contents.ErrNoMoment) {
 			t.Errorf("revision %d with hash %.4x, %v", got.revision, got.sum, err)
 		}
-		c.expect("a", Moment{Time: old.time}, old)
+		c.expect("a", contents.Moment{Time: old.time}, old)
 	})
 }
 
 // A leader with an outdated position ships commands again. A restore applies each once.
 func TestCommandsThatWereShippedTwice(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
-		g, l := c.create("a"), &c.nodes[1].positions
+		g, l := c.create("a"), c.nodes[1].Positions
 		c.configure(catalog.Backup{})
-		outdated, _, _ := l.position(g)
+		outdated, _, _ := l.Position(g)
 		c.apply(g, put("k", "1", 0))
-		c.wait(shipInterval)
-		l.mu.Lock()
-		l.positions[g] = outdated
-		l.mu.Unlock()
+		c.wait(contents.ShipInterval)
+		l.Mu.Lock()
+		l.Positions[g] = outdated
+		l.Mu.Unlock()
 		last := c.apply(g, put("k", "2", 0))
-		c.wait(shipInterval)
-		c.expect("a", Moment{}, last)
+		c.wait(contents.ShipInterval)
+		c.expect("a", contents.Moment{}, last)
 	})
 }

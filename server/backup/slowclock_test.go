@@ -26,7 +26,7 @@ func TestReplacedKeyspaceOutlastsTheSlowClockOfAStoppedNode(t *testing.T) {
 		c.kill(2)
 		c.wait(150 * time.Second) // two searches for what has expired
 
-		copied, err := c.leader(kept).keyspaces.Lifecycle().Copy(t.Context(), c.leader(kept).host.View().NameOf(kept), "rescued", 0)
+		copied, err := c.leader(kept).Keyspaces.Lifecycle().Copy(t.Context(), c.leader(kept).Host.View().NameOf(kept), "rescued", 0)
 		if err != nil || copied.Revision != written.revision {
 			t.Errorf("its copy is %+v, want revision %d: %v", copied, written.revision, err)
 		}

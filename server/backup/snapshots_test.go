@@ -10,25 +10,26 @@ import (
 	"time"
 
 	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/contents"
 	"flotilla/server/backup/internal/records"
 )
 
 // padCatalogs makes the folder of the catalog longer than a page, with files that readers ignore.
 func (c *cluster) padCatalogs() (folder string) {
 	folder = c.files("groups/0")[0]
-	for i := range pageObjects {
+	for i := range contents.PageObjects {
 		check(c.t, os.WriteFile(filepath.Join(folder, fmt.Sprint("padding", i)), nil, 0o600))
 	}
 	return folder
 }
 
 // expectNewestCatalog checks that the inventory leads to the catalog that a listing shows.
-func (c *cluster) expectNewestCatalog() piece {
+func (c *cluster) expectNewestCatalog() contents.Piece {
 	c.t.Helper()
 	listed, err := newestSnapshots(c.t.Context(), c.reader())
 	check(c.t, err)
 	want := listed[wire.MetadataGroup]
-	got, err := c.reader().findSnapshots(c.t.Context(), wire.MetadataGroup, newestState)
+	got, err := c.reader().FindSnapshots(c.t.Context(), wire.MetadataGroup, contents.NewestState)
 	if err != nil || len(got) != 1 || got[0].Extent != want.Extent {
 		c.t.Fatalf("the inventory has the catalogs %+v, want %+v: %v", got, want, err)
 	}
@@ -40,20 +41,20 @@ func TestInventoryLeadsToTheNewestSnapshot(t *testing.T) {
 		g, ctx := c.createBackedUp("a"), t.Context()
 		c.padCatalogs()
 		c.sort()
-		check(t, c.nodes[1].host.Admin().DeleteKeyspace(ctx, "a"))
-		c.wait(2 * shipInterval)
+		check(t, c.nodes[1].Host.Admin().DeleteKeyspace(ctx, "a"))
+		c.wait(2 * contents.ShipInterval)
 		unfinished := c.expectNewestCatalog().Extent
 
 		// Uploads that have ended after their intent hide no earlier one.
 		to := c.openTarget()
 		for range 3 {
 			unfinished.Last++
-			_ = to.putPiece(ctx, unfinished, func(*records.ObjectWriter) error { return os.ErrClosed })
+			_ = to.PutPiece(ctx, unfinished, func(*records.ObjectWriter) error { return os.ErrClosed })
 			c.expectNewestCatalog()
 		}
 		c.sort()
 		c.expectNewestCatalog()
-		check(t, c.nodes[1].auditor.audit(ctx, to))
+		check(t, c.nodes[1].Auditor.Audit(ctx, to))
 		c.expectNewestCatalog()
 
 		// Only an older catalog has the policy of the deleted keyspace.
@@ -67,9 +68,9 @@ func TestOlderCatalogStandsInForThatOfTheInventory(t *testing.T) {
 		g, ctx := c.createBackedUp("a"), t.Context()
 		folder := c.padCatalogs()
 		c.create("b")
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		c.sort()
-		newest := filepath.Join(folder, filepath.Base(c.expectNewestCatalog().object.Key))
+		newest := filepath.Join(folder, filepath.Base(c.expectNewestCatalog().Object.Key))
 
 		for _, harm := range []func(string) error{func(file string) error { return os.Truncate(file, 50) }, os.Remove} {
 			check(t, harm(newest))

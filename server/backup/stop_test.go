@@ -15,15 +15,17 @@ import (
 	"flotilla/quictransport/peerrpc"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/ship"
 )
 
 // putUnheard has a follower acknowledge a put, and returns its revision. The leader has not
 // committed the put by then, and hears nothing from its followers until c.net is healed.
-func (c *cluster) putUnheard(leader *Shipper, g flotilla.GroupID) (revision int64) {
+func (c *cluster) putUnheard(leader *ship.Shipper, g flotilla.GroupID) (revision int64) {
 	c.t.Helper()
-	self := leader.host.NodeID()
+	self := leader.Host.NodeID()
 	logEnd := func() flotilla.Index {
-		index, _, _ := leader.host.Group(g).LogEnd()
+		index, _, _ := leader.Host.Group(g).LogEnd()
 		return index
 	}
 	before := logEnd()
@@ -38,9 +40,9 @@ func (c *cluster) putUnheard(leader *Shipper, g flotilla.GroupID) (revision int6
 		}
 	}()
 
-	result, err := c.nodes[self%3+1].host.Group(g).Propose(c.t.Context(), put("k", "unheard", 0))
+	result, err := c.nodes[self%3+1].Host.Group(g).Propose(c.t.Context(), put("k", "unheard", 0))
 	check(c.t, err)
-	if r, _ := leader.host.Replica(g); r.Commit >= result.Index {
+	if r, _ := leader.Host.Replica(g); r.Commit >= result.Index {
 		c.t.Fatalf("the put was not answered before its leader had committed it: %+v", r)
 	}
 	answer, err := mvccwire.ReadAnswer(result.Value)
@@ -54,11 +56,11 @@ func TestBackupKnowsOfAWriteThatOnlyAFollowerHasCommitted(t *testing.T) {
 		c.putAndShip(g, "first")
 		leader := c.leader(g)
 		claimsLatest := func() bool {
-			all, err := leader.auditor.serveProgress(t.Context(), 0, peerrpc.None{})
+			all, err := leader.Auditor.ServeProgress(t.Context(), 0, peerrpc.None{})
 			check(t, err)
 			return all.Of[0].Leads
 		}
-		if behind := leader.reporter.keyspaceStatus(g).BehindSeconds; behind != 0 || !claimsLatest() {
+		if behind := leader.Reporter.KeyspaceStatus(g).BehindSeconds; behind != 0 || !claimsLatest() {
 			t.Fatalf("before the write, the backup is %v s behind, or the leader is not steady", behind)
 		}
 
@@ -67,26 +69,26 @@ func TestBackupKnowsOfAWriteThatOnlyAFollowerHasCommitted(t *testing.T) {
 			t.Error("an audit would record that the backup is complete")
 		}
 		c.wait(50 * time.Millisecond)
-		if behind := leader.reporter.keyspaceStatus(g).BehindSeconds; behind < 0.05 {
+		if behind := leader.Reporter.KeyspaceStatus(g).BehindSeconds; behind < 0.05 {
 			t.Errorf("the status says that the backup is %v s behind", behind)
 		}
 
 		time.AfterFunc(50*time.Millisecond, c.net.Heal)
-		check(t, leader.configurer.Configure(t.Context(), catalog.Backup{}))
-		if got, err := c.restored("a", Moment{}); err != nil || got.revision != revision {
+		check(t, leader.Configurer.Configure(t.Context(), catalog.Backup{}))
+		if got, err := c.restored("a", contents.Moment{}); err != nil || got.revision != revision {
 			t.Errorf("the ended backup has revision %d, want %d: %v", got.revision, revision, err)
 		}
 	})
 }
 
 // expectStopRefused asks s to stop the backup, which must go on for the reason why.
-func (c *cluster) expectStopRefused(s *Shipper, why string) {
+func (c *cluster) expectStopRefused(s *ship.Shipper, why string) {
 	c.t.Helper()
-	err := s.configurer.Configure(c.t.Context(), catalog.Backup{})
+	err := s.Configurer.Configure(c.t.Context(), catalog.Backup{})
 	if wire.CodeOf(err) != wire.CodeUnsafe || !strings.Contains(err.Error(), why) {
 		c.t.Errorf("the stop returned %v, want a refusal with %q", err, why)
 	}
-	if s.host.View().Backup().IsZero() {
+	if s.Host.View().Backup().IsZero() {
 		c.t.Fatal("the backup has stopped")
 	}
 }
@@ -98,14 +100,14 @@ func TestStopWaitsForTheWritesOfALeaderThatIsCutOff(t *testing.T) {
 		// Group 0 keeps its leader, so it could end the backup at once.
 		steward := c.leader(wire.MetadataGroup)
 		if c.leader(g) == steward {
-			check(t, steward.host.Group(g).TransferLeader(t.Context(), steward.host.NodeID()%3+1))
+			check(t, steward.Host.Group(g).TransferLeader(t.Context(), steward.Host.NodeID()%3+1))
 			c.wait(time.Second)
 		}
 		revision := c.putUnheard(c.leader(g), g)
 
 		// The two others elect a leader, which ships the write.
-		check(t, steward.configurer.Configure(t.Context(), catalog.Backup{}))
-		if got, err := c.restored("a", Moment{}); err != nil || got.revision != revision {
+		check(t, steward.Configurer.Configure(t.Context(), catalog.Backup{}))
+		if got, err := c.restored("a", contents.Moment{}); err != nil || got.revision != revision {
 			t.Errorf("the ended backup has revision %d, want %d: %v", got.revision, revision, err)
 		}
 	})
@@ -119,8 +121,8 @@ func TestStopIsRefusedWhileTheBucketIsDown(t *testing.T) {
 		c.expectStopRefused(c.nodes[1], "uploads fail, and the last writes of keyspace a may be missing")
 
 		c.setBucketUp(true)
-		check(t, c.nodes[1].configurer.Configure(t.Context(), catalog.Backup{}))
-		c.expect("a", Moment{}, last)
+		check(t, c.nodes[1].Configurer.Configure(t.Context(), catalog.Backup{}))
+		c.expect("a", contents.Moment{}, last)
 	})
 }
 
@@ -129,8 +131,8 @@ func TestForceStopsABackupWhoseBucketIsDown(t *testing.T) {
 		g := c.createBackedUp("a")
 		c.setBucketUp(false)
 		c.apply(g, put("k", "not uploaded", 0))
-		check(t, c.nodes[1].stopper.ForceStop(t.Context()))
-		if b := c.nodes[1].host.View().Backup(); !b.IsZero() {
+		check(t, c.nodes[1].Stopper.ForceStop(t.Context()))
+		if b := c.nodes[1].Host.View().Backup(); !b.IsZero() {
 			t.Errorf("the backup still goes to %s", b.To)
 		}
 	})
@@ -141,7 +143,7 @@ func TestStopSucceedsBesideAClientThatKeepsWriting(t *testing.T) {
 		g := c.createBackedUp("a")
 		before := c.apply(g, put("k", "before", 0))
 		stopped := make(chan error)
-		go func() { stopped <- c.nodes[1].configurer.Configure(t.Context(), catalog.Backup{}) }()
+		go func() { stopped <- c.nodes[1].Configurer.Configure(t.Context(), catalog.Backup{}) }()
 		for isRunning := true; isRunning; {
 			select {
 			case err := <-stopped:
@@ -151,7 +153,7 @@ func TestStopSucceedsBesideAClientThatKeepsWriting(t *testing.T) {
 				c.apply(g, put("k", "meanwhile", 0))
 			}
 		}
-		if got, err := c.restored("a", Moment{}); err != nil || got.revision < before.revision {
+		if got, err := c.restored("a", contents.Moment{}); err != nil || got.revision < before.revision {
 			t.Errorf("the ended backup has revision %d, want at least %d: %v", got.revision, before.revision, err)
 		}
 	})
@@ -163,14 +165,14 @@ func TestStopSavesAGroupOfKVBeforeItsIntervalHasPassed(t *testing.T) {
 		var last flotilla.Result
 		// The first write gets a snapshot at once, and so begins an interval for the second.
 		for range 2 {
-			c.wait(shipInterval)
+			c.wait(contents.ShipInterval)
 			var err error
 			command := kv.AppendCommand(nil, &kv.Command{Op: kv.OpPut, Key: []byte("k")})
-			last, err = c.nodes[1].host.Group(1).Propose(t.Context(), command)
+			last, err = c.nodes[1].Host.Group(1).Propose(t.Context(), command)
 			check(t, err)
 		}
 
-		check(t, c.nodes[1].configurer.Configure(t.Context(), catalog.Backup{}))
+		check(t, c.nodes[1].Configurer.Configure(t.Context(), catalog.Backup{}))
 		newest, err := newestSnapshots(t.Context(), c.reader())
 		if err != nil || newest[1].To < last.Index {
 			t.Errorf("the ended backup reaches index %d of %d: %v", newest[1].To, last.Index, err)
@@ -184,7 +186,7 @@ func TestStopIsRefusedWhileTheCatalogIsNotSaved(t *testing.T) {
 		c.setBucketUp(false)
 		ca, err := pki.CreateCA("tenant")
 		check(t, err)
-		check(t, inside.Admin(c.nodes[1].host).TrustAuthorities(t.Context(), "a", ca.Certificate))
+		check(t, inside.Admin(c.nodes[1].Host).TrustAuthorities(t.Context(), "a", ca.Certificate))
 		c.expectStopRefused(c.nodes[1], "the last writes of group 0")
 	})
 }
@@ -210,8 +212,8 @@ func TestStopUploadsAgainWhatTheBucketHasLost(t *testing.T) {
 			check(t, os.RemoveAll(found[0]))
 		}
 
-		check(t, c.nodes[1].configurer.Configure(t.Context(), catalog.Backup{}))
-		c.expect("a", Moment{}, last)
+		check(t, c.nodes[1].Configurer.Configure(t.Context(), catalog.Backup{}))
+		c.expect("a", contents.Moment{}, last)
 		if newest, err := newestSnapshots(t.Context(), c.reader()); err != nil || len(newest) != 2 {
 			t.Errorf("the backup has snapshots of %d groups, want the catalog and kv: %v", len(newest), err)
 		}
@@ -222,8 +224,8 @@ func TestLeaderWithAnOlderCatalogConfirmsNoStop(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		s, g := c.nodes[1], c.createBackedUp("a")
 		for ahead, want := range []bool{true, false} {
-			request := lastWritesRequest{Group: g, Catalog: s.host.View().Applied + flotilla.Index(ahead)}
-			if reply, err := s.stopper.serveLastWrites(t.Context(), 1, request); err != nil || reply.IsShipped != want {
+			request := ship.LastWritesRequest{Group: g, Catalog: s.Host.View().Applied + flotilla.Index(ahead)}
+			if reply, err := s.Stopper.ServeLastWrites(t.Context(), 1, request); err != nil || reply.IsShipped != want {
 				t.Errorf("a caller whose catalog is %d ahead gets %+v, %v", ahead, reply, err)
 			}
 		}
@@ -241,8 +243,8 @@ func TestStopMakesAnEmptiedBucketRestorable(t *testing.T) {
 				check(t, os.RemoveAll(filepath.Join(c.source.URL, e.Name())))
 			}
 		}
-		check(t, c.nodes[1].configurer.Configure(t.Context(), catalog.Backup{}))
-		c.expect("a", Moment{}, last)
+		check(t, c.nodes[1].Configurer.Configure(t.Context(), catalog.Backup{}))
+		c.expect("a", contents.Moment{}, last)
 	})
 }
 
@@ -252,13 +254,13 @@ func TestStopSavesAWholeCatalogIfItsAnchorIsLost(t *testing.T) {
 		c.configure(catalog.Backup{})
 		c.job()
 		for _, p := range c.savedCatalogs() {
-			if !p.isDiff() {
-				check(t, os.Remove(filepath.Join(c.source.URL, p.object.Key)))
-				check(t, os.Remove(filepath.Join(c.source.URL, p.spare.Key)))
+			if !p.IsDiff() {
+				check(t, os.Remove(filepath.Join(c.source.URL, p.Object.Key)))
+				check(t, os.Remove(filepath.Join(c.source.URL, p.Spare.Key)))
 			}
 		}
-		check(t, c.nodes[1].configurer.Configure(t.Context(), catalog.Backup{}))
-		if saved := c.savedCatalogs(); saved[len(saved)-1].isDiff() {
+		check(t, c.nodes[1].Configurer.Configure(t.Context(), catalog.Backup{}))
+		if saved := c.savedCatalogs(); saved[len(saved)-1].IsDiff() {
 			t.Error("the newest catalog builds on one that is lost")
 		}
 	})

@@ -19,7 +19,7 @@ import (
 	"flotilla/internal/host/steward"
 	"flotilla/internal/testutil/admintest"
 	"flotilla/quictransport/pki"
-	"flotilla/server/backup/internal/records"
+	"flotilla/server/backup/internal/contents"
 )
 
 // trust has the keyspace name trust a new CA, and returns that.
@@ -27,7 +27,7 @@ func (c *cluster) trust(name string) catalog.Authority {
 	c.t.Helper()
 	ca, err := pki.CreateCA("tenant")
 	check(c.t, err)
-	check(c.t, admintest.Of(c.nodes[1].host).TrustAuthorities(c.t.Context(), name, ca.Certificate))
+	check(c.t, admintest.Of(c.nodes[1].Host).TrustAuthorities(c.t.Context(), name, ca.Certificate))
 	return catalog.Authority(ca.Certificate.Raw)
 }
 
@@ -46,13 +46,13 @@ func TestPolicyPassesOnlyWithinATenant(t *testing.T) {
 		replaced := c.createBackedUp("a")
 		c.trust("a")
 		successor := c.replace(c.nodes[1], "a", replaced).Group
-		check(t, admintest.Of(c.nodes[1].host).DistrustAuthorities(t.Context(), "a"))
+		check(t, admintest.Of(c.nodes[1].Host).DistrustAuthorities(t.Context(), "a"))
 		last := c.trust("a")
 		c.delete("a")
 
 		later := c.create("a")
 		others := c.trust("a")
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		c.expectTrust(replaced, last)
 		c.delete("a")
 		c.expectTrust(replaced, last)
@@ -65,16 +65,16 @@ func TestPolicyPassesOnlyWithinATenant(t *testing.T) {
 func TestDeletionSavesAWithdrawalOfTrust(t *testing.T) {
 	for _, isForced := range []bool{false, true} {
 		simulateRunning(t, 1, func(t *testing.T, c *cluster) {
-			g, admin := c.createBackedUp("a"), admintest.Of(c.nodes[1].host)
+			g, admin := c.createBackedUp("a"), admintest.Of(c.nodes[1].Host)
 			c.trust("a")
-			c.wait(2 * shipInterval)
+			c.wait(2 * contents.ShipInterval)
 			check(t, admin.DistrustAuthorities(t.Context(), "a"))
 			if isForced {
 				check(t, admin.ForceDeleteKeyspace(t.Context(), "a"))
 			} else {
 				check(t, admin.DeleteKeyspace(t.Context(), "a"))
 			}
-			c.wait(2 * shipInterval)
+			c.wait(2 * contents.ShipInterval)
 			c.expectTrust(g)
 		})
 	}
@@ -86,7 +86,7 @@ func TestDeletedKeyspaceTakesItsPolicyToANewLocation(t *testing.T) {
 		ca := c.trust("a")
 		c.delete("a")
 		c.moveBackup()
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		c.expectKept(g, false)
 		c.expectTrust(g, ca)
 	})
@@ -96,7 +96,7 @@ func TestStatusSaysHowToKeepAKeyspaceWhoseDeletionWaits(t *testing.T) {
 	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
 		expectAdvice := func(want string) {
 			t.Helper()
-			found := c.nodes[1].keyspaces.Findings()
+			found := c.nodes[1].Keyspaces.Findings()
 			advises := func(f protocol.Finding) bool { return f.Code == "replaced_kept" && strings.Contains(f.Next, want) }
 			if !slices.ContainsFunc(found, advises) {
 				t.Errorf("no advice has %q: %+v", want, found)
@@ -114,7 +114,7 @@ func TestStatusSaysHowToKeepAKeyspaceWhoseDeletionWaits(t *testing.T) {
 		c.startAll()
 		c.setAside(keptAs)
 		c.setBucketUp(true)
-		c.wait(6 * shipInterval)
+		c.wait(6 * contents.ShipInterval)
 		expectAdvice("stays until you delete it")
 	})
 }
@@ -128,18 +128,18 @@ func TestEveryBackupGetsAKeptKeyspace(t *testing.T) {
 		present := c.apply(c.create("a"), put("k", "present", 0))
 		c.configure(catalog.Backup{})
 
-		state, err := c.reader().RestoreNamesake(t.Context(), "a", kept, Moment{})
+		state, err := c.reader().RestoreNamesake(t.Context(), "a", kept, contents.Moment{})
 		check(t, err)
 		check(t, state.Close())
 		if state.Revision != last.revision {
 			t.Errorf("the kept keyspace ends at revision %d, want %d", state.Revision, last.revision)
 		}
-		c.expect("a", Moment{}, present)
+		c.expect("a", contents.Moment{}, present)
 		// The next tenant had the name then, and its backup begins later.
-		if got, err := c.restored("a", Moment{Time: present.time}); !errors.Is(err, ErrNoMoment) {
+		if got, err := c.restored("a", contents.Moment{Time: present.time}); !errors.Is(err, contents.ErrNoMoment) {
 			t.Errorf("a time before the backup began gives revision %d: %v", got.revision, err)
 		}
-		if _, err := c.reader().Saved(t.Context(), present.time); !errors.Is(err, ErrNoMoment) {
+		if _, err := c.reader().Saved(t.Context(), present.time); !errors.Is(err, contents.ErrNoMoment) {
 			t.Errorf("a restore of the cluster to that time gives %v", err)
 		}
 
@@ -149,7 +149,7 @@ func TestEveryBackupGetsAKeptKeyspace(t *testing.T) {
 			t.Error("the verification does not miss the kept keyspace")
 		}
 		c.audit()
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		if _, faults := c.verify(); faults != nil {
 			t.Errorf("after an audit: %v", faults)
 		}
@@ -165,21 +165,21 @@ func TestRestoreRefusesAOwnerWhoseNextOneItLacks(t *testing.T) {
 		c.delete("a")
 		c.moveBackup()
 
-		_, err := c.restored("a", Moment{})
-		if !errors.Is(err, ErrNoMoment) || !strings.Contains(err.Error(), fmt.Sprint("--group ", kept)) {
+		_, err := c.restored("a", contents.Moment{})
+		if !errors.Is(err, contents.ErrNoMoment) || !strings.Contains(err.Error(), fmt.Sprint("--group ", kept)) {
 			t.Errorf("the latest state gives %v", err)
 		}
-		c.expectRevision("a", Moment{Revision: last.revision}, last.revision)
+		c.expectRevision("a", contents.Moment{Revision: last.revision}, last.revision)
 	})
 }
 
 // plannedAt returns the plan for a restore of the cluster.
-func (c *cluster) plannedAt(at time.Time) *plan {
+func (c *cluster) plannedAt(at time.Time) *contents.Plan {
 	c.t.Helper()
-	a, err := c.reader().readAccount(c.t.Context(),
-		aboutCluster(at))
+	a, err := c.reader().ReadAccount(c.t.Context(),
+		contents.AboutCluster(at))
 	check(c.t, err)
-	p, err := a.newPlan(c.t.Context())
+	p, err := a.NewPlan(c.t.Context())
 	check(c.t, err)
 	return p
 }
@@ -188,15 +188,15 @@ func TestClusterRestoreGivesADeletedTenantItsOwnTrust(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		first := c.createBackedUp("a")
 		own := c.trust("a")
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		at := time.Now()
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		c.delete("a")
 		c.create("a")
 		c.trust("a")
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 
-		if g, _ := c.plannedAt(at).catalog.FindGroup(first); !slices.Equal(g.Access.Authorities, []catalog.Authority{own}) {
+		if g, _ := c.plannedAt(at).Catalog.FindGroup(first); !slices.Equal(g.Access.Authorities, []catalog.Authority{own}) {
 			t.Errorf("it trusts %d CAs, and not just its own", len(g.Access.Authorities))
 		}
 	})
@@ -205,18 +205,18 @@ func TestClusterRestoreGivesADeletedTenantItsOwnTrust(t *testing.T) {
 func TestClusterRestoreRevokesTheNextTenantsCertificates(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		c.createBackedUp("a")
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		at := time.Now()
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		c.delete("a")
 		revocation := catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: "a"}
-		check(t, admintest.Of(c.nodes[1].host).Revoke(t.Context(), revocation))
-		c.wait(2 * shipInterval)
+		check(t, admintest.Of(c.nodes[1].Host).Revoke(t.Context(), revocation))
+		c.wait(2 * contents.ShipInterval)
 		c.create("a")
 		issued := time.Now()
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 
-		if r, _ := c.plannedAt(at).catalog.FindRevocation(catalog.RevokedKeyspace, "a"); int64(r.At) < issued.Unix() {
+		if r, _ := c.plannedAt(at).Catalog.FindRevocation(catalog.RevokedKeyspace, "a"); int64(r.At) < issued.Unix() {
 			t.Errorf("a certificate of %d is not revoked: %+v", issued.Unix(), r)
 		}
 	})
@@ -226,20 +226,20 @@ func TestClusterRestoreRevokesTheNextTenantsCertificates(t *testing.T) {
 func TestClusterRestoreIntoAnOutageRevokesTheNextTenantsCertificates(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		c.createBackedUp("a")
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		c.setBucketUp(false)
 		c.delete("a")
 		revocation := catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: "a"}
-		check(t, admintest.Of(c.nodes[1].host).Revoke(t.Context(), revocation))
-		c.wait(2 * shipInterval)
+		check(t, admintest.Of(c.nodes[1].Host).Revoke(t.Context(), revocation))
+		c.wait(2 * contents.ShipInterval)
 		c.create("a")
 		issued := time.Now()
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		c.create("b")
 		c.setBucketUp(true)
-		c.wait(8 * shipInterval)
+		c.wait(8 * contents.ShipInterval)
 
-		if r, _ := c.plannedAt(issued).catalog.FindRevocation(catalog.RevokedKeyspace, "a"); int64(r.At) < issued.Unix() {
+		if r, _ := c.plannedAt(issued).Catalog.FindRevocation(catalog.RevokedKeyspace, "a"); int64(r.At) < issued.Unix() {
 			t.Errorf("a certificate of %d is not revoked: %+v", issued.Unix(), r)
 		}
 	})
@@ -261,10 +261,10 @@ func TestRestoreOfOneGroupDoesNotWaitForAnother(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		old := c.createBackedUp("a")
 		c.replace(c.nodes[1], "a", old)
-		c.wait(shipInterval + time.Second)
+		c.wait(contents.ShipInterval + time.Second)
 
 		began := time.Now()
-		state, err := c.reader().RestoreNamesake(t.Context(), "a", old, Moment{})
+		state, err := c.reader().RestoreNamesake(t.Context(), "a", old, contents.Moment{})
 		check(t, err)
 		check(t, state.Close())
 		if took := time.Since(began); took > time.Second {
@@ -276,16 +276,16 @@ func TestRestoreOfOneGroupDoesNotWaitForAnother(t *testing.T) {
 // ownersAgainstTheClocks returns the order of the owners of "a" after their times were reversed.
 func (c *cluster) ownersAgainstTheClocks() (got []flotilla.GroupID) {
 	c.t.Helper()
-	a, err := c.reader().readAccount(c.t.Context(), question{names: []string{"a"}})
+	a, err := c.reader().ReadAccount(c.t.Context(), contents.Question{Names: []string{"a"}})
 	check(c.t, err)
-	for i, history := range a.histories {
-		for p := range history.pieces {
-			history.pieces[p].First -= int64(i) * dayMillis
+	for i, history := range a.Histories {
+		for p := range history.Pieces {
+			history.Pieces[p].First -= int64(i) * contents.DayMillis
 		}
 	}
-	check(c.t, a.sortByOwner(c.t.Context(), a.histories))
-	for _, history := range a.histories {
-		got = append(got, history.id().Group)
+	check(c.t, a.SortByOwner(c.t.Context(), a.Histories))
+	for _, history := range a.Histories {
+		got = append(got, history.ID().Group)
 	}
 	return got
 }
@@ -299,7 +299,7 @@ func TestTenuresOrderOwnersAgainstTheClocks(t *testing.T) {
 		third := c.replace(c.nodes[1], "a", second).Group
 		c.delete("a")
 		c.setBucketUp(true)
-		c.wait(4 * shipInterval)
+		c.wait(4 * contents.ShipInterval)
 
 		got := c.ownersAgainstTheClocks()
 		if want := []flotilla.GroupID{first, second, third}; !slices.Equal(got, want) {
@@ -312,7 +312,7 @@ func TestDeletionOfAKeyspaceThatIsSetAsideWaitsForTheBackup(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g, last := c.writeInOutage()
 		c.setAside("a")
-		keptAs, admin := "a"+stage.ReplacedSuffix(g), admintest.Of(c.nodes[1].host)
+		keptAs, admin := "a"+stage.ReplacedSuffix(g), admintest.Of(c.nodes[1].Host)
 		for range 2 {
 			if said := c.warningOf(admin, keptAs, steward.Gently); !strings.Contains(said, "revisions 3 to 3") {
 				t.Errorf("the deletion says %q", said)
@@ -320,9 +320,9 @@ func TestDeletionOfAKeyspaceThatIsSetAsideWaitsForTheBackup(t *testing.T) {
 		}
 		c.expectKept(g, true)
 		c.setBucketUp(true)
-		c.wait(4 * shipInterval)
+		c.wait(4 * contents.ShipInterval)
 		c.expectKept(g, false)
-		c.expectRevision("a", Moment{}, last.revision)
+		c.expectRevision("a", contents.Moment{}, last.revision)
 	})
 }
 
@@ -331,7 +331,7 @@ func TestTenantWithTheNameOfADeletionDoesNotStopIt(t *testing.T) {
 		g := c.createBackedUp("a")
 		squatter := c.create("a" + stage.DeletedSuffix(g))
 		c.delete("a")
-		if view := c.nodes[1].host.View(); view.StageOf(g) != stage.Deleted || view.StageOf(squatter) != stage.Live {
+		if view := c.nodes[1].Host.View(); view.StageOf(g) != stage.Deleted || view.StageOf(squatter) != stage.Live {
 			t.Errorf("the keyspaces are %v", view.Keyspaces())
 		}
 	})
@@ -343,13 +343,13 @@ func TestNamesakesRememberAPurgedTenant(t *testing.T) {
 		restored := c.replace(c.nodes[1], "a", first).Group
 		c.delete("a")
 		second := c.create("a")
-		view := c.nodes[1].host.View()
-		want := []Namesake{
-			{first, view.TenantOf(first), 0, true},
-			{restored, view.TenantOf(first), 0, true},
-			{second, view.TenantOf(second), 0, true},
+		view := c.nodes[1].Host.View()
+		want := []contents.Namesake{
+			{Group: first, Tenant: view.TenantOf(first), Lineage: 0, HasData: true},
+			{Group: restored, Tenant: view.TenantOf(first), Lineage: 0, HasData: true},
+			{Group: second, Tenant: view.TenantOf(second), Lineage: 0, HasData: true},
 		}
-		check(t, c.nodes[1].host.Admin().DeleteKeyspace(t.Context(), "a"))
+		check(t, c.nodes[1].Host.Admin().DeleteKeyspace(t.Context(), "a"))
 
 		// At first, no catalog has been saved since the deletion has ended. At last, many have.
 		for _, deletions := range []int{0, 0, 1, 40} {
@@ -391,36 +391,19 @@ func TestAPurgeMakesNoEarlierTenantTheLastOwner(t *testing.T) {
 	})
 }
 
-func TestOnlyASuccessorHasATemporaryName(t *testing.T) {
-	end := func(g flotilla.GroupID) []groupEnd {
-		return []groupEnd{{last: piece{Extent: records.Extent{Group: g}}}}
-	}
-	ends := map[string][]groupEnd{
-		"photo-restoring-app": end(2),
-		"db":                  end(3),
-		"db-restoring-backup": end(4),
-		"db-restoring-abcdef": end(3),
-	}
-	for name := range ends {
-		if got := isTemporaryName(ends, name); got != (name == "db-restoring-abcdef") {
-			t.Errorf("%s is temporary: %t", name, got)
-		}
-	}
-}
-
 // latestVerdicts returns what VerifyLatest says of the keyspace g, if it gets that one's hash.
-func (c *cluster) latestVerdicts(g flotilla.GroupID) []Verdict {
+func (c *cluster) latestVerdicts(g flotilla.GroupID) []contents.Verdict {
 	c.t.Helper()
-	host := c.nodes[1].host
+	host := c.nodes[1].Host
 	hash, err := host.Admin().HashKeyspace(c.t.Context(), host.View().NameOf(g))
 	check(c.t, err)
 	return c.verdictsOn(g, hash)
 }
 
-func (c *cluster) verdictsOn(g flotilla.GroupID, hash flotilla.StateHash) (verdicts []Verdict) {
+func (c *cluster) verdictsOn(g flotilla.GroupID, hash flotilla.StateHash) (verdicts []contents.Verdict) {
 	c.t.Helper()
 	live := map[flotilla.GroupID]flotilla.StateHash{g: hash}
-	check(c.t, c.reader().VerifyLatest(c.t.Context(), "", live, func(v Verdict) {
+	check(c.t, c.reader().VerifyLatest(c.t.Context(), "", live, func(v contents.Verdict) {
 		if v.Group == g {
 			verdicts = append(verdicts, v)
 		}
@@ -435,14 +418,14 @@ func TestVerifyLatestChecksAKeptKeyspaceThatRuns(t *testing.T) {
 		c.putAndShip(kept, "kept")
 		c.setAside("a")
 		c.createBackedUp("a")
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		if got := c.latestVerdicts(kept); len(got) != 1 || got[0].Err != nil || !got[0].Live {
 			t.Errorf("the verdicts are %+v", got)
 		}
 
 		c.sort()
 		check(t, os.RemoveAll(c.files(fmt.Sprint("keyspaces/a/", kept))[0]))
-		isMissingBase := func(v Verdict) bool { return strings.Contains(fmt.Sprint(v.Err), "has no base snapshot") }
+		isMissingBase := func(v contents.Verdict) bool { return strings.Contains(fmt.Sprint(v.Err), "has no base snapshot") }
 		if got := c.latestVerdicts(kept); !slices.ContainsFunc(got, isMissingBase) {
 			t.Errorf("without its objects, the verdicts are %+v", got)
 		}

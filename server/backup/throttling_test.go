@@ -14,6 +14,9 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/testutil/s3test"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/local"
+	"flotilla/server/backup/internal/ship"
 )
 
 // startWithS3 starts the nodes, and has their backups go to a new server with a fault.
@@ -50,10 +53,10 @@ func TestATransientFaultDoesNotMultiplyTheObjects(t *testing.T) {
 			c.configureS3(time.Hour)
 			for i := range 10 {
 				c.apply(g, put("k", fmt.Sprint(i), 0))
-				c.wait(shipInterval)
+				c.wait(contents.ShipInterval)
 			}
-			c.wait(sortInterval / 6)
-			if n := uploads.Load(); n <= 8 || n > 8+2*putsAtOnce || c.findings() != nil {
+			c.wait(local.SortInterval / 6)
+			if n := uploads.Load(); n <= 8 || n > 8+2*ship.PutsAtOnce || c.findings() != nil {
 				t.Errorf("%s: the sorting has made %d uploads, and status has %v", name, n, c.findings())
 			}
 		})
@@ -64,7 +67,7 @@ func TestTheWarningEndsWithTheThrottling(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		server := c.startWithS3(nil)
 		g := c.create("a")
-		c.configureS3(DefaultKeep)
+		c.configureS3(local.DefaultKeep)
 		requestsDuring := func(g flotilla.GroupID, d time.Duration) int64 {
 			before := c.requests()
 			for began := time.Now(); time.Since(began) < d; c.wait(3 * time.Second) {
@@ -85,10 +88,10 @@ func TestTheWarningEndsWithTheThrottling(t *testing.T) {
 
 		server.Fail(nil)
 		last := c.apply(g, put("k", "last", 0))
-		c.wait(maxThrottledDelay + 3*shipInterval)
+		c.wait(ship.MaxThrottledDelay + 3*contents.ShipInterval)
 		if c.findings() != nil {
 			t.Errorf("after the throttling, status has %v", c.findings())
 		}
-		c.expect("a", Moment{}, last)
+		c.expect("a", contents.Moment{}, last)
 	})
 }

@@ -18,11 +18,13 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/admin/revisions"
 	"flotilla/internal/testutil/sparse"
 	"flotilla/internal/testutil/testenv"
-	"flotilla/server/backup/bucket"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/local"
 	"flotilla/server/backup/internal/records"
+	"flotilla/server/backup/internal/ship"
+	"flotilla/server/backup/internal/timeline"
 )
 
 // replaceDisks gives the stopped nodes the directories below image, or empty ones without it.
@@ -36,9 +38,9 @@ func (c *cluster) replaceDisks(image string) {
 	}
 }
 
-func (c *cluster) timelines(want int) []Timeline {
+func (c *cluster) timelines(want int) []contents.Timeline {
 	c.t.Helper()
-	timelines, err := Timelines(c.t.Context(), c.source.Location)
+	timelines, err := contents.Timelines(c.t.Context(), c.source.Location)
 	if err != nil || len(timelines) != want {
 		c.t.Fatalf("want %d lives: %+v, %v", want, timelines, err)
 	}
@@ -52,32 +54,32 @@ func TestRebootstrappedClusterKeepsThePreviousBackup(t *testing.T) {
 			c.replaceDisks("")
 			c.startAll()
 			g := c.createBackedUp("a")
-			check(t, c.nodes[1].configurer.Configure(t.Context(), catalog.Backup{}))
-			check(t, c.nodes[1].configurer.Configure(t.Context(), catalog.Backup{To: t.TempDir()}))
-			c.wait(shipInterval)
+			check(t, c.nodes[1].Configurer.Configure(t.Context(), catalog.Backup{}))
+			check(t, c.nodes[1].Configurer.Configure(t.Context(), catalog.Backup{To: t.TempDir()}))
+			c.wait(contents.ShipInterval)
 			// neither a stop nor a temporary change of location begins a timeline
 			c.configure(catalog.Backup{KeepSeconds: 60})
 			past = append(past, c.apply(g, put("k", fmt.Sprint(timeline), 0)))
-			c.wait(shipInterval)
-			c.source.Timeline = LatestTimeline
-			c.expect("a", Moment{}, past[timeline])
+			c.wait(contents.ShipInterval)
+			c.source.Timeline = contents.LatestTimeline
+			c.expect("a", contents.Moment{}, past[timeline])
 			if timeline == 1 {
-				check(t, c.nodes[1].host.Admin().DeleteKeyspace(t.Context(), "a"))
+				check(t, c.nodes[1].Host.Admin().DeleteKeyspace(t.Context(), "a"))
 				c.wait(2 * time.Minute)
 			}
 			c.killAll()
 		}
 
 		timelines := c.timelines(2)
-		_, err := Open(t.Context(), Source{Location: c.source.Location, Cluster: timelines[0].Cluster})
-		if !errors.Is(err, ErrNoMoment) || !strings.Contains(err.Error(), timelines[1].ID+` ("test", 20`) {
+		_, err := contents.Open(t.Context(), contents.Source{Location: c.source.Location, Cluster: timelines[0].Cluster})
+		if !errors.Is(err, contents.ErrNoMoment) || !strings.Contains(err.Error(), timelines[1].ID+` ("test", 20`) {
 			t.Errorf("without a choice: %v", err)
 		}
 
 		for _, lost := range []string{records.ClustersFolder, records.TimelinesFolder} {
 			check(t, os.RemoveAll(filepath.Join(c.source.URL, lost)))
 			c.source.Timeline = timelines[0].ID
-			c.expect("a", Moment{}, past[0])
+			c.expect("a", contents.Moment{}, past[0])
 		}
 	})
 }
@@ -101,7 +103,7 @@ func TestRevertedClusterBeginsANewTimeline(t *testing.T) {
 			check(t, os.CopyFS(image, sparse.DirFS(c.dir)))
 			c.startAll()
 			lost := write("lost", x.lost)
-			c.wait(2 * shipInterval)
+			c.wait(2 * contents.ShipInterval)
 			c.killAll()
 			c.replaceDisks(image)
 			c.setBucketUp(false)
@@ -113,10 +115,10 @@ func TestRevertedClusterBeginsANewTimeline(t *testing.T) {
 
 			written := write("new", x.written)
 			c.setBucketUp(true)
-			c.wait(6 * shipInterval)
+			c.wait(6 * contents.ShipInterval)
 			for i, want := range []recordedState{lost, written} {
 				c.source.Timeline = c.timelines(2)[i].ID
-				c.expect("a", Moment{}, want)
+				c.expect("a", contents.Moment{}, want)
 			}
 			if !slices.Equal(c.findings(), []string{"backup_left_behind"}) || len(c.files("forks/*")) != 1 {
 				t.Errorf("%+v: %v", x, c.findings())
@@ -132,26 +134,26 @@ func TestPieceThatAPeerRemembersIsNoFork(t *testing.T) {
 	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")
 		c.apply(g, put("k", "v", 0))
-		c.wait(2 * shipInterval)
+		c.wait(2 * contents.ShipInterval)
 		s := c.leader(g)
-		at, _, _ := s.positions.position(g)
-		s.positions.mu.Lock()
-		delete(s.positions.positions, g)
-		s.positions.mu.Unlock()
+		at, _, _ := s.Positions.Position(g)
+		s.Positions.Mu.Lock()
+		delete(s.Positions.Positions, g)
+		s.Positions.Mu.Unlock()
 		last := records.Extent{
 			Group:    g,
 			Name:     "a",
 			To:       at.Index,
 			Revision: at.Revision,
-			Last:     time.Now().Add(-2 * maxClockSkew).UnixMilli(),
+			Last:     time.Now().Add(-2 * timeline.MaxClockSkew).UnixMilli(),
 		}
-		h := s.forks
-		h.lock()
-		h.unverified[g] = unverifiedPiece{last, time.Now().UnixMilli()}
-		h.mu.Unlock()
-		c.wait(3 * shipInterval)
-		if forks := c.files("forks/*"); len(forks) > 0 || s.forks.isUnverified(g) {
-			t.Errorf("the folder has the forks %v, and the piece is unverified: %v", forks, s.forks.isUnverified(g))
+		h := s.Forks
+		h.Lock()
+		h.Unverified[g] = timeline.UnverifiedPiece{Last: last, StartedAt: time.Now().UnixMilli()}
+		h.Mu.Unlock()
+		c.wait(3 * contents.ShipInterval)
+		if forks := c.files("forks/*"); len(forks) > 0 || s.Forks.IsUnverified(g) {
+			t.Errorf("the folder has the forks %v, and the piece is unverified: %v", forks, s.Forks.IsUnverified(g))
 		}
 	})
 }
@@ -164,9 +166,9 @@ func TestMixedHistoriesAreRefused(t *testing.T) {
 		r := c.reader()
 		histories, err := historiesNamed(t.Context(), r, "a")
 		check(t, err)
-		to := &target{bucket: r.bucket, timelineID: r.timelineID}
+		to := &local.Target{Bucket: r.Bucket, TimelineID: r.TimelineID}
 		dropInventory(t, to)
-		end := histories[0].chains()[0].end
+		end := histories[0].Chains()[0].End
 		for name, x := range map[string]struct {
 			from, to flotilla.Index
 			revision int64
@@ -190,30 +192,30 @@ func TestMixedHistoriesAreRefused(t *testing.T) {
 				commands = append(commands, flotilla.Command{Index: index, Term: 1, Data: put("k", "other", 0)})
 			}
 
-			content := encodeChanges(&e, commands, nil)
-			key := e.Key(to.timelineID)
-			check(t, putObject(t.Context(), to.bucket, key, to.writer(), func(w *records.ObjectWriter) error {
+			content := ship.EncodeChanges(&e, commands, nil)
+			key := e.Key(to.TimelineID)
+			check(t, contents.PutObject(t.Context(), to.Bucket, key, to.Writer(), func(w *records.ObjectWriter) error {
 				return w.AddSmall(e, records.Ties{Parent: x.after}, content)
 			}))
-			_, err := c.restored("a", Moment{})
-			if !errors.Is(err, ErrMixed) || !strings.Contains(err.Error(), e.Key(to.timelineID)) {
+			_, err := c.restored("a", contents.Moment{})
+			if !errors.Is(err, contents.ErrMixed) || !strings.Contains(err.Error(), e.Key(to.TimelineID)) {
 				t.Errorf("%s: %v", name, err)
 			}
 
-			if _, faults := c.verify(); !errors.Is(faults, ErrMixed) {
+			if _, faults := c.verify(); !errors.Is(faults, contents.ErrMixed) {
 				t.Errorf("%s: verify finds %v", name, faults)
 			}
 			_, err = readCluster(t.Context(), c.reader(), time.Time{})
-			if !strings.Contains(fmt.Sprint(err), ErrMixed.Error()) {
+			if !strings.Contains(fmt.Sprint(err), contents.ErrMixed.Error()) {
 				t.Errorf("%s: a restore of the cluster says %v", name, err)
 			}
-			c.expect("a", Moment{Time: past[2].time}, past[2])
-			check(t, to.bucket.Delete(t.Context(), []string{e.Key(to.timelineID)}))
+			c.expect("a", contents.Moment{Time: past[2].time}, past[2])
+			check(t, to.Bucket.Delete(t.Context(), []string{e.Key(to.TimelineID)}))
 		}
 
-		check(t, r.readPieces(
+		check(t, r.ReadPieces(
 			t.Context(),
-			histories[0].ofKind(records.KindChanges)[1:],
+			histories[0].OfKind(records.KindChanges)[1:],
 			func(e records.Extent, content io.Reader) error {
 				if records.ParentHashIn(content) == (records.ParentHash{}) {
 					t.Errorf("the node has shipped %+v without a parent hash", e)
@@ -241,10 +243,10 @@ func TestStatusReportsMixedHistories(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g, s := c.createBackedUp("a"), c.nodes[1]
 		c.apply(g, put("k", "v", 0))
-		c.wait(shipInterval)
-		to, err := s.open(s.host.View().Backup())
+		c.wait(contents.ShipInterval)
+		to, err := s.Open(s.Host.View().Backup())
 		check(t, err)
-		at, _, _ := s.positions.position(g)
+		at, _, _ := s.Positions.Position(g)
 		e := records.Extent{
 			Kind:     records.KindChanges,
 			Group:    g,
@@ -253,67 +255,19 @@ func TestStatusReportsMixedHistories(t *testing.T) {
 			To:       at.Index + 1,
 			Revision: time.Now().UnixMicro(),
 		}
-		content := encodeChanges(&e, []flotilla.Command{{Index: e.To, Term: 1, Data: put("k", "other", 0)}}, nil)
-		check(t, putObject(t.Context(), to.bucket, e.Key(to.timelineID), to.writer(), func(w *records.ObjectWriter) error {
+		content := ship.EncodeChanges(&e, []flotilla.Command{{Index: e.To, Term: 1, Data: put("k", "other", 0)}}, nil)
+		check(t, contents.PutObject(t.Context(), to.Bucket, e.Key(to.TimelineID), to.Writer(), func(w *records.ObjectWriter) error {
 			return w.AddSmall(e, records.Ties{}, content)
 		}))
 		for _, want := range [][]string{{"backup_incomplete"}, nil} {
-			check(t, s.auditor.audit(t.Context(), to))
+			check(t, s.Auditor.Audit(t.Context(), to))
 			if !slices.Equal(c.findings(), want) {
 				t.Errorf("the findings are %v, want %v", c.findings(), want)
 			}
-			if whole := s.reporter.keyspaceStatus(g).Whole; whole.IsZero() != (want != nil) {
+			if whole := s.Reporter.KeyspaceStatus(g).Whole; whole.IsZero() != (want != nil) {
 				t.Errorf("with the findings %v, the backup was last seen whole at %v", want, whole)
 			}
-			check(t, to.bucket.Delete(t.Context(), []string{e.Key(to.timelineID)}))
+			check(t, to.Bucket.Delete(t.Context(), []string{e.Key(to.TimelineID)}))
 		}
 	})
-}
-
-// The earlier timeline has an object from just after the beginning of its successor.
-func TestOnlyARecoveryExcusesALateWriter(t *testing.T) {
-	for name, c := range map[string]struct {
-		markers     []string
-		isAlongside bool
-	}{
-		"recovery of a keyspace":  {[]string{"recoveries/gone-2-1"}, false},
-		"recovery of group 0":     {[]string{"forks/1", "recoveries/left-7"}, false},
-		"revert after a recovery": {[]string{"forks/1", "recoveries/7", "recoveries/left-7"}, true},
-		"revert after a restore":  {[]string{"forks/1"}, true},
-	} {
-		dir := t.TempDir()
-		b, err := bucket.Open(bucket.Location{URL: dir}, nil)
-		check(t, err)
-		defer b.Close()
-		id, now := records.NewTimelineID(), time.Now()
-		for _, marker := range c.markers {
-			file := filepath.Join(dir, id.String(), marker)
-			check(t, errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, nil, 0o600)))
-		}
-		earlier := Timeline{ID: id.String(), Last: now.Add(time.Second)}
-		later := Timeline{ID: records.NextTimelineID(id).String(), Began: now}
-		if got, err := ranAlongside(t.Context(), b, earlier, later); got != c.isAlongside || err != nil {
-			t.Errorf("%s: the lives ran alongside: %t, %v", name, got, err)
-		}
-	}
-}
-
-func TestKeyspaceThatARecoveryHasRaisedOutlivesItsSuccessor(t *testing.T) {
-	lastWrite := time.Date(2026, time.June, 1, 0, 0, 0, 0, time.UTC)
-	raisedAt := func(d time.Duration) int64 { return revisions.Fresh(0, lastWrite.Add(d)) }
-	recovered := &catalog.View{Groups: []catalog.Group{{Recovery: catalog.Recovery{Index: 9}}}}
-	for _, c := range []struct {
-		survivor, successor int64
-		want                bool
-	}{
-		{raisedAt(time.Minute), raisedAt(-time.Minute), true},
-		{raisedAt(-time.Hour), raisedAt(-time.Minute), false},
-		{raisedAt(-time.Hour), 5, false}, // the name was deleted and created again
-		{40, 5, false},
-	} {
-		end := groupEnd{last: piece{Extent: records.Extent{Last: lastWrite.UnixMilli()}}, revision: c.successor}
-		if got := (survivors{revision: c.survivor}).hasOutlived(recovered, end); got != c.want {
-			t.Errorf("%+v: %t", c, got)
-		}
-	}
 }

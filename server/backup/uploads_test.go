@@ -11,17 +11,18 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/contents"
 )
 
 // saveAgain saves the catalog and the group of kv, audits them, and returns the new files.
 func (c *cluster) saveAgain() (files []string) {
 	s, to := c.nodes[1], c.openTarget()
 	for id := range wire.GroupID(2) {
-		key, err := s.saver.saveGroup(c.t.Context(), to, id)
+		key, err := s.Saver.SaveGroup(c.t.Context(), to, id)
 		check(c.t, err)
 		files = append(files, filepath.Join(c.source.URL, key))
 	}
-	check(c.t, s.auditor.audit(c.t.Context(), to))
+	check(c.t, s.Auditor.Audit(c.t.Context(), to))
 	return files
 }
 
@@ -32,7 +33,7 @@ func (c *cluster) expectLostSnapshots(keyspace wire.GroupID, forks []catalog.For
 	_, catalogErr := c.reader().NewestCatalog(ctx)
 	_, termsErr := c.reader().Terms(ctx, "a", keyspace)
 	for _, err := range []error{catalogErr, termsErr} {
-		if errors.Is(err, errSnapshotLost) != lost || IsUnsound(err) != (err != nil) {
+		if errors.Is(err, contents.ErrSnapshotLost) != lost || contents.IsUnsound(err) != (err != nil) {
 			c.t.Errorf("reading the catalog: %v", err)
 		}
 	}
@@ -43,7 +44,7 @@ func (c *cluster) expectLostSnapshots(keyspace wire.GroupID, forks []catalog.For
 			c.t.Errorf("at %v the faults are %q, and kv is %+v", at, all.Faults, kv)
 		}
 	}
-	found, err := findLostChanges(ctx, c.openTarget().reader(), c.nodes[1].host.View(), forks)
+	found, err := c.nodes[1].Reconciler.FindLostChanges(ctx, c.openTarget(), c.nodes[1].Host.View(), forks)
 	if err != nil || (found != "") != lost {
 		c.t.Errorf("the lost changes are %q: %v", found, err)
 	}
@@ -55,7 +56,7 @@ func TestLostSnapshotsCountAsDamaged(t *testing.T) {
 			simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 				g := c.createBackedUp("a")
 				forkHere := func() []catalog.Fork {
-					newest, _, err := c.reader().newestSnapshot(t.Context(), wire.MetadataGroup)
+					newest, _, err := c.reader().NewestSnapshot(t.Context(), wire.MetadataGroup)
 					check(t, err)
 					return []catalog.Fork{{Shared: newest.To}}
 				}
@@ -89,7 +90,7 @@ func TestCatalogUnderALowerKeyIsNoLoss(t *testing.T) {
 		g, s := c.createBackedUp("a"), c.nodes[1]
 		c.saveAgain()
 		c.wait(time.Second)
-		s.positions.reset(s.positions.syncSeries()) // as after a crash
+		s.Positions.Reset(s.Positions.SyncSeries()) // as after a crash
 		c.saveAgain()
 		c.expectLostSnapshots(g, nil, false)
 	})

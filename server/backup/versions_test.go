@@ -13,6 +13,8 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/testutil/s3test"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/ship"
 	"flotilla/server/backup/internal/storage"
 )
 
@@ -42,7 +44,7 @@ func (c *cluster) shipToVersionedBucket() *versionedRig {
 	c.source.Location = at
 	c.startAll()
 	to := catalog.Backup{To: at.URL, Endpoint: at.Endpoint, Region: at.Region, Credentials: at.Credentials}
-	check(c.t, c.nodes[1].configurer.Configure(c.t.Context(), to))
+	check(c.t, c.nodes[1].Configurer.Configure(c.t.Context(), to))
 	v.healthy = <-found
 	v.send("PUT", "?versioning", "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>")
 	return v
@@ -54,19 +56,19 @@ func TestOldVersionsAreFoundUntilTheyExpire(t *testing.T) {
 		gone, busy := c.create("gone"), c.create("busy")
 		ship := func(g flotilla.GroupID) {
 			c.apply(g, put("k", "v", 0))
-			c.retry(func(_ context.Context, s *Shipper) error {
-				if s.reporter.keyspaceStatus(g).BehindSeconds > 0 {
+			c.retry(func(_ context.Context, s *ship.Shipper) error {
+				if s.Reporter.KeyspaceStatus(g).BehindSeconds > 0 {
 					return errors.New("the backup is behind")
 				}
 				return nil
 			})
-			c.wait(2 * shipInterval)
+			c.wait(2 * contents.ShipInterval)
 		}
 		ship(gone)
 		ship(gone)
 		c.sort()
-		check(t, c.nodes[1].host.Admin().DeleteKeyspace(t.Context(), "gone"))
-		c.wait(2 * shipInterval)
+		check(t, c.nodes[1].Host.Admin().DeleteKeyspace(t.Context(), "gone"))
+		c.wait(2 * contents.ShipInterval)
 		r := c.reader()
 		_, err := r.Purge(t.Context(), []flotilla.GroupID{gone})
 		check(t, err)
@@ -74,7 +76,7 @@ func TestOldVersionsAreFoundUntilTheyExpire(t *testing.T) {
 			t.Fatalf("the bucket keeps versions: %t, %v", keeps, err)
 		}
 
-		query := VersionQuery{
+		query := contents.VersionQuery{
 			Names:   []string{"gone"},
 			Selects: func(_ string, id flotilla.GroupID) bool { return id == gone },
 			GoneBy:  time.Now(),
@@ -86,7 +88,7 @@ func TestOldVersionsAreFoundUntilTheyExpire(t *testing.T) {
 			}
 		}
 		expire := func(folder string) {
-			versioner := withoutRetries(r.bucket).(storage.Versioner)
+			versioner := contents.WithoutRetries(r.Bucket).(storage.Versioner)
 			for v, err := range versioner.NoncurrentVersions(t.Context(), r.Timeline()+folder) {
 				check(t, err)
 				server.send("DELETE", "/prefix/"+v.Key+"?versionId="+url.QueryEscape(v.ID), "")

@@ -5,22 +5,22 @@ var backupFaults = []Mutant{
 	{
 		Name:   "sort-drops-second-writer",
 		Breaks: "drops changes as duplicates although they are of another time, and perhaps of another writer",
-		Killer: "server/backup TestSortingKeepsCoveredChangesOfAnotherTime",
+		Killer: "server/backup/internal/ship TestSortingKeepsCoveredChangesOfAnotherTime",
 		Edits: []Edit{{
-			"server/backup/maintenance.go",
-			"case timesAreApart(e, last):",
-			"case timesAreApart(e, last) && !FAULT:",
+			"server/backup/internal/ship/runs.go",
+			`case contents.TimesAreApart(e, last):`,
+			`case contents.TimesAreApart(e, last) && !FAULT:`,
 		}},
 	},
 	{
 		Name: "shipped-unstored", Breaks: "a pack that was not stored counts as shipped",
 		Killer: "server/backup TestOutageIsReportedAndCaughtUp",
 		Edits: []Edit{{
-			"server/backup/pack.go",
+			"server/backup/internal/ship/pack.go",
 			`		if err == nil {
-			s.announce(`,
+			pk.positions.Announce(`,
 			`		if err == nil || FAULT {
-			s.announce(`,
+			pk.positions.Announce(`,
 		}},
 	},
 	{
@@ -28,7 +28,7 @@ var backupFaults = []Mutant{
 		Breaks: "a recovery takes the survivors although the backup has more",
 		Killer: "server/backup TestBackupIsComparedWithTheSurvivor",
 		Edits: []Edit{{
-			"server/backup/compare.go",
+			"server/backup/internal/timeline/comparer.go",
 			`found.Ahead = found.Ahead || !x.held`,
 			`found.Ahead = (found.Ahead || !x.held) && !FAULT`,
 		}},
@@ -68,16 +68,16 @@ var backupFaults = []Mutant{
 		Breaks: "a replica without a quorum gives a new life of the backup its first base",
 		Killer: "server/backup TestBackupIsComparedWithTheSurvivor",
 		Edits: []Edit{{
-			"server/backup/pack.go",
-			`if ships && !known && t.settings.Timeline != "" {`,
-			`if ships && !known && t.settings.Timeline != "" && !FAULT {`,
+			"server/backup/internal/ship/pack.go",
+			`if ships && !known && t.Settings.Timeline != "" {`,
+			`if ships && !known && t.Settings.Timeline != "" && !FAULT {`,
 		}},
 	},
 	{
 		Name: "overlap-applied-twice", Breaks: "a restore applies commands again that it has had",
 		Killer: "server/backup TestCommandsThatWereShippedTwice",
 		Edits: []Edit{{
-			"server/backup/replay.go",
+			"server/backup/internal/contents/replay.go",
 			`if c.Index <= have {`,
 			`if c.Index <= have && !FAULT {`,
 		}},
@@ -86,7 +86,7 @@ var backupFaults = []Mutant{
 		Name: "hole-skipped", Breaks: "a restore goes on after a missing object",
 		Killer: "server/backup TestBadObjectsAreRefusedByName",
 		Edits: []Edit{{
-			"server/backup/keyspacehistory.go",
+			"server/backup/internal/contents/keyspacehistory.go",
 			`if c.afterGap != nil && (m.Time.IsZero()`,
 			`if !FAULT && c.afterGap != nil && (m.Time.IsZero()`,
 		}},
@@ -105,9 +105,9 @@ var backupFaults = []Mutant{
 		Breaks: "the retention removes the base that kept moments need",
 		Killer: "server/backup TestRetention",
 		Edits: []Edit{{
-			"server/backup/retention.go",
-			`bases[i].Last+keep <= now && !history.isBackdated(`,
-			`FAULT || bases[i].Last+keep <= now && !history.isBackdated(`,
+			"server/backup/internal/ship/expiry.go",
+			`bases[i].Last+keep <= now && !isBackdated(`,
+			`FAULT || bases[i].Last+keep <= now && !isBackdated(`,
 		}},
 	},
 	{
@@ -115,7 +115,7 @@ var backupFaults = []Mutant{
 		Breaks: "a command counts from when the node that ships it has applied it",
 		Killer: "server/backup TestLateReplicaShipsTheRealTimes",
 		Edits: []Edit{{
-			"server/backup/tracker.go",
+			"server/backup/internal/ship/changes.go",
 			`mvccwire.ReadTime(c.Data); found {`,
 			`mvccwire.ReadTime(c.Data); found && !FAULT {`,
 		}},
@@ -124,10 +124,10 @@ var backupFaults = []Mutant{
 		Name: "positions-forgotten", Breaks: "a restart ships every keyspace again",
 		Killer: "server/backup TestIdleBackupOnlyBeats",
 		Edits: []Edit{{
-			"server/backup/shipper.go",
-			`	s.loadPositions()`,
+			"server/backup/internal/progress/positions.go",
+			`	ps.loadPositions()`,
 			`	if !FAULT {
-		s.loadPositions()
+		ps.loadPositions()
 	}`,
 		}},
 	},
@@ -135,7 +135,7 @@ var backupFaults = []Mutant{
 		Name: "sections-in-the-clear", Breaks: "an encrypted backup is not",
 		Killer: "server/backup TestEncryptedBackupNeedsItsKey",
 		Edits: []Edit{{
-			"server/backup/configure.go",
+			"server/backup/internal/local/target.go",
 			`if len(b.Recipients) > 0 {`,
 			`if len(b.Recipients) > 0 && !FAULT {`,
 		}},
@@ -165,7 +165,7 @@ var backupFaults = []Mutant{
 		Breaks: "a restore takes the group with the highest id for the last holder of a name",
 		Killer: "server/backup TestNameBelongsToTheGroupThatHasGotItLast",
 		Edits: []Edit{{
-			"server/backup/nameowners.go",
+			"server/backup/internal/contents/nameowners.go",
 			`	rank := map[records.HistoryID]int{}`,
 			`	if FAULT {
 		slices.SortFunc(histories, compareIDs)
@@ -189,10 +189,10 @@ var backupFaults = []Mutant{
 		Breaks: "a restore gives an older state although the inventory names a later object",
 		Killer: "server/backup TestEveryInventoryProvesALostEnd",
 		Edits: []Edit{{
-			"server/backup/uploads.go",
-			`		u.marks.add(records.Watermark{Group: id.Group, To: u.recorded.end(id)})`,
+			"server/backup/internal/contents/uploads.go",
+			`		u.Marks.Add(records.Watermark{Group: id.Group, To: u.Recorded.End(id)})`,
 			`		if !FAULT {
-			u.marks.add(records.Watermark{Group: id.Group, To: u.recorded.end(id)})
+			u.Marks.Add(records.Watermark{Group: id.Group, To: u.Recorded.End(id)})
 		}`,
 		}},
 	},
@@ -201,17 +201,17 @@ var backupFaults = []Mutant{
 		Breaks: "a deleted keyspace gets back a trust that was withdrawn, because its last catalog is lost",
 		Killer: "server/backup TestPolicyOfADeletedKeyspaceIsExactOrRefused",
 		Edits: []Edit{{
-			"server/backup/catalogs.go",
-			`if after.previous <= before.state.Index ||`,
-			`if FAULT || after.previous <= before.state.Index ||`,
+			"server/backup/internal/contents/catalogs.go",
+			`if after.previous <= before.State.Index ||`,
+			`if FAULT || after.previous <= before.State.Index ||`,
 		}},
 	},
 	{
 		Name:   "clone-of-a-recovered-cluster-is-latest",
 		Breaks: "--life latest takes a clone whose original has written beside it",
-		Killer: "server/backup TestOnlyARecoveryExcusesALateWriter",
+		Killer: "server/backup/internal/contents TestOnlyARecoveryExcusesALateWriter",
 		Edits: []Edit{{
-			"server/backup/reconcile.go",
+			"server/backup/internal/contents/timelines.go",
 			`return isForked, nil`,
 			`return isForked && !FAULT, nil`,
 		}},
@@ -221,7 +221,7 @@ var backupFaults = []Mutant{
 		Breaks: "--life latest takes a clone once its original has sorted its last packs",
 		Killer: "server/backup TestCloneThatRunsBesideItsOriginalIsNotTheLatest",
 		Edits: []Edit{{
-			"server/backup/timelines.go",
+			"server/backup/internal/contents/timelines.go",
 			`sorted.After(earlier.Last) {`,
 			`!FAULT && sorted.After(earlier.Last) {`,
 		}},
@@ -229,9 +229,9 @@ var backupFaults = []Mutant{
 	{
 		Name:   "lost-successor-replaces-later-writes",
 		Breaks: "a second recovery discards the writes that a keyspace has taken since the first",
-		Killer: "server/backup TestKeyspaceThatARecoveryHasRaisedOutlivesItsSuccessor",
+		Killer: "server/backup/internal/timeline TestKeyspaceThatARecoveryHasRaisedOutlivesItsSuccessor",
 		Edits: []Edit{{
-			"server/backup/compare.go",
+			"server/backup/internal/timeline/comparison.go",
 			`return view.Recovery().Index != 0 && wasRaised`,
 			`return !FAULT && view.Recovery().Index != 0 && wasRaised`,
 		}},
@@ -241,7 +241,7 @@ var backupFaults = []Mutant{
 		Breaks: "an audit leaves no record of a deleted keyspace's last pack",
 		Killer: "server/backup TestAuditRecordsTheLastPackOfADeletedKeyspace",
 		Edits: []Edit{{
-			"server/backup/audit.go",
+			"server/backup/internal/ship/audit.go",
 			`if id.Name != "" && end.To > 0 &&`,
 			`if !FAULT && id.Name != "" && end.To > 0 &&`,
 		}},
@@ -251,10 +251,10 @@ var backupFaults = []Mutant{
 		Breaks: "an audit erases the proof that a keyspace is lost",
 		Killer: "server/backup TestAuditForgetsNoLoss",
 		Edits: []Edit{{
-			"server/backup/uploads.go",
-			`		next.add(lost...)`,
+			"server/backup/internal/ship/audit.go",
+			`		next.Add(lost...)`,
 			`		if !FAULT {
-			next.add(lost...)
+			next.Add(lost...)
 		}`,
 		}},
 	},
@@ -263,7 +263,7 @@ var backupFaults = []Mutant{
 		Breaks: "a restore trusts an inventory that has lost its last part",
 		Killer: "server/backup TestRolledBackInventoryHidesNothing",
 		Edits: []Edit{{
-			"server/backup/seal.go",
+			"server/backup/internal/contents/seal.go",
 			`return at >= last`,
 			`return FAULT || at >= last`,
 		}},
@@ -273,7 +273,7 @@ var backupFaults = []Mutant{
 		Breaks: "verify passes a backup that has lost its newest catalog",
 		Killer: "server/backup TestVerifyFindsLostSnapshots",
 		Edits: []Edit{{
-			"server/backup/account.go",
+			"server/backup/internal/contents/account.go",
 			`if len(a.skipped) > 0 {`,
 			`if len(a.skipped) > 0 && !FAULT {`,
 		}},
@@ -283,7 +283,7 @@ var backupFaults = []Mutant{
 		Breaks: "a reader beside a purge misses the other keyspaces of a rewritten pack",
 		Killer: "server/backup TestReaderFindsThePackThatAPurgeHasRewritten",
 		Edits: []Edit{{
-			"server/backup/reader.go",
+			"server/backup/internal/contents/reader.go",
 			`tries == maxPackListings ||`,
 			`FAULT || tries == maxPackListings ||`,
 		}},
@@ -293,7 +293,7 @@ var backupFaults = []Mutant{
 		Breaks: "the next sorting makes an inventory count again that has lost a part",
 		Killer: "server/backup TestNextSortingDoesNotHideALostPart",
 		Edits: []Edit{{
-			"server/backup/seal.go",
+			"server/backup/internal/contents/seal.go",
 			`if err != nil || len(parts) == 0 ||`,
 			`if FAULT || err != nil || len(parts) == 0 ||`,
 		}},
@@ -303,7 +303,7 @@ var backupFaults = []Mutant{
 		Breaks: "a deleted keyspace that the bucket has lost counts as expired",
 		Killer: "server/backup TestDeletedKeyspaceIsLostUntilItWouldHaveExpired",
 		Edits: []Edit{{
-			"server/backup/expirycheck.go",
+			"server/backup/internal/contents/expirycheck.go",
 			`return c.view == nil ||`,
 			`return FAULT || c.view == nil ||`,
 		}},
@@ -313,9 +313,9 @@ var backupFaults = []Mutant{
 		Breaks: "a moment of a lost keyspace gives the one that had its name before",
 		Killer: "server/backup TestMomentOfALostKeyspaceIsNotThatOfTheOneBefore",
 		Edits: []Edit{{
-			"server/backup/account.go",
-			`; !before.isZero() {`,
-			`; !before.isZero() && !FAULT {`,
+			"server/backup/internal/contents/account.go",
+			`; !before.IsZero() {`,
+			`; !before.IsZero() && !FAULT {`,
 		}},
 	},
 	{
@@ -323,7 +323,7 @@ var backupFaults = []Mutant{
 		Breaks: "a revision whose objects are lost gives the keyspace that had the name before",
 		Killer: "server/backup TestLostRevisionIsNotThatOfTheKeyspaceBefore",
 		Edits: []Edit{{
-			"server/backup/replay.go",
+			"server/backup/internal/contents/replay.go",
 			`if a.mayHaveLostRevision(later, m.Revision) {`,
 			`if a.mayHaveLostRevision(later, m.Revision) && !FAULT {`,
 		}},

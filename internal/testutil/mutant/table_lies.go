@@ -73,7 +73,7 @@ var lies = []Mutant{
 	{
 		Name: "backup-counts-as-complete", Breaks: "a recovery takes the backup although the survivors have more",
 		Edits: []Edit{{
-			"server/backup/compare.go",
+			"server/backup/internal/timeline/comparison.go",
 			`found.Ahead = found.Doubt != "" || isSuccessor`,
 			`found.Ahead = found.Doubt != "" || isSuccessor || FAULT`,
 		}},

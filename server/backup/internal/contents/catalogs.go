@@ -1,0 +1,189 @@
+package contents
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sort"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/internal/format/stage"
+	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/records"
+	"flotilla/snapshotstream"
+)
+
+var (
+	errNoCatalog   = fmt.Errorf("%w: the catalog is missing; restore single keyspaces into a new cluster", ErrNoMoment)
+	errCatalogLost = errors.New("the last catalog before a deletion is missing from the backup")
+)
+
+// savedCatalog is the cluster's catalog (the state of group 0), as read from a snapshot in the
+// backup. It says which groups existed, and has their names, access rules and settings.
+//
+// The backup holds a series of such snapshots, and this file chooses the right one for a restore. A
+// piece is one stored snapshot, and its field Last is when it was taken. A pieceError says that a
+// piece is unusable. The retention is the job that deletes old objects from the backup.
+type savedCatalog struct {
+	*catalog.View
+	State snapshotstream.State
+	// savedAt is when the snapshot was taken, in Unix milliseconds.
+	savedAt int64
+	// previous is the index of the catalog that was saved before this one, or 0 if that is unknown.
+	previous wire.Index
+	// Parts has the objects in which it is stored, with those that it builds on.
+	Parts []Piece
+}
+
+// DeletionMark returns a number that rises whenever a group is deleted, or a keyspace is set aside
+// without a successor. For the backup both are deletions: no later catalog has the keyspace under
+// its name, or its policy. If two catalogs give the same mark, neither has happened between them.
+// It also rises when a replaced keyspace is kept for good, which only keeps more catalogs.
+//
+// The name of the catalog's snapshot has the mark in the field Revision, so that a reader finds the
+// deletions without reading every catalog. The name is chosen before the snapshot is made, so its
+// mark may be too low. With the marks 4, 4, 6, the second snapshot may already reflect the
+// deletion. A catalog that was saved below upgrade level 8 has its deletionCount there.
+func DeletionMark(v *catalog.View) int64 {
+	// A deleted group counts twice, so that the mark rises again when one that is set aside goes.
+	mark := 2 * deletionCount(v)
+	for g := range v.Live() {
+		if g.Until == catalog.Forever || g.Stage() == stage.Deleting {
+			mark++
+		}
+	}
+	return mark
+}
+
+// deletionCount returns how many groups were ever deleted in the catalog v.
+func deletionCount(v *catalog.View) int64 {
+	// The catalog forgets deleted groups whose ids are below the bound v.Spent, so those cannot be
+	// counted one by one. Begin by counting every id below v.Spent as deleted. Then add the deleted
+	// groups from v.Spent on, and take off the lower ids that are still in use, by a live group or
+	// by an import. For example, if v.Spent is 10, groups 0 and 7 are live and group 12 is deleted,
+	// the count is 10 + 1 - 2 = 9.
+	//
+	// The ids that a restore has skipped do not count either, or the count would fall when a
+	// program creates a group with one of them.
+	n := int64(v.Spent) - int64(v.OpenIDs())
+	for i := range v.Groups {
+		if g := &v.Groups[i]; g.Deleted && g.ID >= v.Spent {
+			n++
+		} else if !g.Deleted && g.ID < v.Spent {
+			n--
+		}
+	}
+	for _, i := range v.Imports {
+		if i.ID < v.Spent {
+			n--
+		}
+	}
+	return n
+}
+
+func (r *Reader) ReadCatalog(ctx context.Context, p Piece) (c savedCatalog, err error) {
+	file, err := r.ReadCatalogFile(ctx, p)
+	if err != nil {
+		return c, err
+	}
+	c.previous, c.Parts = file.previous, file.parts
+	d, err := snapshotstream.NewDecoder(bytes.NewReader(file.Content))
+	if err == nil {
+		c.State, c.savedAt = d.Header().State, p.Last
+		c.View, err = catalog.ReadState(c.State.Index, d)
+	}
+	return c, err
+}
+
+// checkNoneLostBetween fails if a group was deleted between two catalogs that are neighbours in the
+// bucket, and another was saved between them. Only that one had the last trust and settings of the
+// deleted keyspace. Without a deletion a gap proves nothing, because release 0.9 has let such
+// catalogs expire.
+func (r *Reader) checkNoneLostBetween(before, after savedCatalog) error {
+	if after.previous <= before.State.Index || DeletionMark(before.View) == DeletionMark(after.View) {
+		return nil
+	}
+	cause := fmt.Errorf("%w, so what was deleted comes back without its trust and settings; "+
+		"that catalog was saved between %s and %s",
+		errCatalogLost, FormatTime(before.savedAt), FormatTime(after.savedAt))
+	return &pieceError{error: &ObjectError{records.SnapshotsFolder(r.TimelineID, wire.MetadataGroup), cause}}
+}
+
+// LastCatalog returns the newest usable catalog among the snapshots, and the errors of the newer
+// snapshots that it had to skip.
+func (r *Reader) LastCatalog(ctx context.Context, snapshots []Piece) (c savedCatalog, faults []error, err error) {
+	err = errNoCatalog
+	for _, p := range slices.Backward(snapshots) {
+		c, err = r.ReadCatalog(ctx, p)
+		// Stop at a success, or at an error that an older snapshot would not avoid, such as a
+		// wrong key.
+		if !isPieceError(err) || errors.Is(err, ErrKey) {
+			break
+		}
+		faults = append(faults, err)
+	}
+	return c, faults, err
+}
+
+// catalogAt returns the catalog of the given time. Like lastCatalog, it also returns the errors of
+// the snapshots that it had to skip.
+//
+// That is the last snapshot before the time. But a catalog is saved some seconds after it has
+// changed, or after an outage of the bucket, so that one may lack a group that existed by then. The
+// next snapshot therefore supplies the groups if it has further ones and has lost none. The
+// settings remain those of the earlier one.
+func (p *Plan) catalogAt(ctx context.Context, snapshots []Piece, at time.Time) (savedCatalog, []error, error) {
+	// snapshots[i], if it exists, is the first one after the time. If it is missing or unusable,
+	// lastCatalog falls back to one from before the time. There is then nothing to choose between,
+	// and neither is there if no snapshot precedes the time (i is 0).
+	i := countSavedBy(snapshots, at)
+	after, faults, err := p.LastCatalog(ctx, snapshots[:min(i+1, len(snapshots))])
+	if err != nil || i == 0 || after.savedAt <= at.UnixMilli() {
+		return after, faults, err
+	}
+	before, faults, err := p.LastCatalog(ctx, snapshots[:i])
+	if isPieceError(err) {
+		return after, []error{err}, nil
+	} else if err != nil {
+		return before, faults, err
+	}
+	if after.previous > before.State.Index {
+		p.addWarning(wholeCluster, "the settings date from %s, because the next catalogs are no longer in the backup",
+			FormatTime(before.savedAt))
+	}
+	if DeletionMark(before.View) == DeletionMark(after.View) && hasFurtherGroups(after.View, before.View) {
+		for i := range after.Groups {
+			if earlier, found := before.FindGroup(after.Groups[i].ID); found {
+				after.Groups[i].Settings = earlier.Settings
+			}
+		}
+		return after, faults, nil
+	}
+	// A catalog that was skipped already explains a gap.
+	if lost := p.checkNoneLostBetween(before, after); lost != nil && len(faults) == 0 {
+		faults = append(faults, lost)
+	}
+	return before, faults, nil
+}
+
+// hasFurtherGroups reports whether later has a group that earlier lacks, or has under another name,
+// or routes the keys of kv otherwise.
+func hasFurtherGroups(later, earlier *catalog.View) bool {
+	for g := range later.Live() {
+		if was, found := earlier.FindGroup(g.ID); !found || was.Name != g.Name {
+			return true
+		}
+	}
+	return later.Routing.Version != earlier.Routing.Version
+}
+
+// countSavedBy returns how many of the snapshots were saved by that time. The zero time stands for
+// now.
+func countSavedBy(snapshots []Piece, at time.Time) int {
+	return sort.Search(len(snapshots), func(i int) bool {
+		return !at.IsZero() && snapshots[i].Last > at.UnixMilli()
+	})
+}

@@ -1,0 +1,124 @@
+package contents
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+)
+
+// This file finds two defects of a backup that the checksums of its objects cannot show:
+//
+//   - A keyspace's name is mixed if two different clusters have uploaded data for it into the same
+//     folder of the bucket (ErrMixed).
+//   - A keyspace is truncated if its last objects are lost. The rest then looks like an intact,
+//     older backup. Only the keyspace's watermark reveals the loss: it is stored separately, and
+//     says how far the keyspace was uploaded.
+//
+// A history (History) is all that the folder holds of one group under one name. It consists
+// of pieces, which all carry that name and group. A chain is a full copy (the base) with the
+// changes that follow it without a hole. If there are further pieces beyond a hole, chain.afterGap
+// is the first of them. A Moment is the point to restore to, and its zero value means the
+// latest state.
+
+// dropMixedNames finds the names that are mixed at or before the moment m. It returns an error for
+// each of those names, and the histories of all other names.
+func (r *Reader) dropMixedNames(
+	ctx context.Context,
+	histories []*History,
+	m Moment,
+) (intact []*History, faults map[string]error) {
+	byName := map[string][]*History{}
+	faults = map[string]error{}
+	for _, history := range histories {
+		byName[history.Pieces[0].Name] = append(byName[history.Pieces[0].Name], history)
+	}
+	for _, name := range slices.Sorted(maps.Keys(byName)) {
+		if some, err := r.unmixedUpTo(ctx, byName[name], m); err != nil {
+			faults[name] = err
+		} else {
+			intact = append(intact, some...)
+		}
+	}
+	return intact, faults
+}
+
+// checkEnds checks the plan p of a restore for truncated keyspaces. It compares the end of each
+// chain that the restore will replay with the keyspace's watermark, and adds a fault for each
+// truncated keyspace. It also adds one warning that names all keyspaces which are not known to be
+// complete up to the requested time.
+func (p *Plan) checkEnds() {
+	var uncertain []string
+	// at is the requested time, or zero if none was given. earliest becomes the time up to which
+	// all keyspaces are complete.
+	at, earliest := p.moment.Time, p.moment.Time
+	for _, id := range slices.Sorted(maps.Keys(p.Keyspaces)) {
+		c := p.Keyspaces[id].chain
+		if c.afterGap != nil {
+			// The chain ends at a hole. That is not the end of the keyspace, so the watermark says
+			// nothing about it.
+			continue
+		}
+		// until is the time up to which the chain is known to have every write. err says that the
+		// keyspace is truncated.
+		until, err := p.completeUntil(c)
+		switch {
+		case !at.IsZero() && !at.After(until):
+			// The chain has every write up to the requested time.
+		case err != nil:
+			p.addFault(id, fmt.Errorf("keyspace %s ends early: %w", c.base.Name, err))
+		case !at.IsZero():
+			// The requested time is after until, so writes in between may be missing.
+			uncertain = append(uncertain, c.base.Name)
+			if until.Before(earliest) {
+				earliest = until
+			}
+		}
+	}
+
+	if len(uncertain) > 0 {
+		p.addWarning(wholeCluster, "the backup of %s is known to be complete only up to %s: a later write may be missing",
+			AbbreviateNames(uncertain), FormatTime(earliest.UnixMilli()))
+	}
+}
+
+// lostEnd returns an error if the history's newest chain has no gap, but ends before its watermark.
+func (a *Account) lostEnd(history *History) error {
+	c, found := history.newestChain()
+	if !found || c.afterGap != nil {
+		return nil
+	}
+	_, err := a.completeUntil(c)
+	return err
+}
+
+// MixtureSearch finds the mixed names while the folder is being listed. It holds the histories of
+// only one name at a time. names collects the mixed names that it has found.
+type MixtureSearch struct {
+	Reader    *Reader
+	histories []*History
+	names     []string
+}
+
+// Add takes the next history of the listing. When a new name begins, it checks the histories of the
+// previous name.
+//
+// That needs the histories of one name to be adjacent in the listing. They are adjacent once all
+// packs have been split into the keyspaces' own folders.
+func (m *MixtureSearch) Add(ctx context.Context, history *History) {
+	if len(m.histories) > 0 && m.histories[0].Pieces[0].Name != history.Pieces[0].Name {
+		m.Result(ctx)
+	}
+	m.histories = append(m.histories, &History{slices.Clone(history.Pieces)})
+}
+
+// Result checks and then drops the histories that m holds. It returns all mixed names found so far.
+func (m *MixtureSearch) Result(ctx context.Context) []string {
+	if errors.Is(m.Reader.checkUnmixed(ctx, m.histories...), ErrMixed) &&
+		!slices.Contains(m.names, m.histories[0].Pieces[0].Name) {
+		m.names = append(m.names, m.histories[0].Pieces[0].Name)
+	}
+	m.histories = nil
+	return m.names
+}

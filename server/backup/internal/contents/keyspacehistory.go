@@ -1,0 +1,438 @@
+package contents
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"flotilla/raft/wire"
+	"flotilla/server/backup/bucket"
+	"flotilla/server/backup/internal/records"
+)
+
+// Piece is one stored part of a group's history. It is either a whole object in the group's folder,
+// or one section of a pack. Its extent says what it covers: the log indexes after From up to To,
+// the Revision at To, and the times from First to Last in Unix milliseconds. For a base, which is a
+// full copy of the state, Last is the time of that state.
+type Piece struct {
+	records.Extent
+	Object bucket.Object
+	// Packed is set for a section of a pack.
+	Packed *records.LocatedSection
+	// after is set when the piece is one of the changes of a chain. It is the index that the chain
+	// has reached before this piece. An object in a folder may consist of several sections, and a
+	// replay skips those that end at or before this index. They are not needed, and may be
+	// encrypted to another key.
+	after wire.Index
+	// unusable, if set, is the result of every attempt to read the piece (see withLost).
+	unusable error
+	// Spare, unless it is zero, is a second object with the same catalog (see withSparesFolded).
+	Spare bucket.Object
+}
+
+// History is everything that the bucket holds of one group under one name. Restores, audits
+// and the retention all work on it. It is built from listings and pack indexes, so it needs no
+// private key. A name has several histories if its keyspace was restored, or deleted and
+// created again.
+//
+// Two kinds of pieces carry a keyspace's data. A base is the whole state at one log index. Changes
+// are the commands after the index From, up to To. A base and the changes that follow it without a
+// hole form a chain, and a restore replays one chain:
+//
+//	index    10         25        40            60         75
+//	bases    B                    B             B
+//	changes  (----------]                       (----------]
+//	                 (------------]
+//	         |----- chain 1 ------|     gap     |- chain 2-|
+//
+// Every state from 10 to 40 and from 60 to 75 can be restored, and none in between. The base at 40
+// only shortens a replay.
+//
+// Invariants:
+//   - All pieces have the same Group and Name. A history from a listing has at least one piece.
+//   - The pieces are in no particular order. ofKind sorts them.
+//   - Pieces may overlap or repeat, because a new leader may ship commands again. Overlapping
+//     pieces agree, unless the folder mixes two histories (see ErrMixed).
+type History struct{ Pieces []Piece }
+
+// EachHistory lists a folder, and calls visit with the history of each group in it. timeline is the
+// id under which the cluster's objects are stored, and objects with other keys are ignored.
+// eachHistory does not look into packs.
+func EachHistory(
+	ctx context.Context,
+	b bucket.Bucket,
+	timeline wire.ClusterID,
+	folder string,
+	visit func(*History) error,
+) error {
+	var history History
+	for o, err := range b.List(ctx, folder) {
+		if err != nil {
+			return fmt.Errorf("list %s: %w", folder, err)
+		}
+		e, ours := records.ParseKey(timeline, o.Key)
+		if !ours {
+			continue
+		}
+		// The listing is sorted by key, so another group or name means that the history so far is
+		// complete.
+		if len(history.Pieces) > 0 && (e.Group != history.Pieces[0].Group || e.Name != history.Pieces[0].Name) {
+			if err := visit(&History{history.Pieces}); err != nil {
+				return err
+			}
+			history = History{}
+		}
+		history.Pieces = append(history.Pieces, Piece{Extent: e, Object: o})
+	}
+
+	if len(history.Pieces) == 0 {
+		return nil
+	}
+	return visit(&history)
+}
+
+// OfKind returns the pieces of one kind, in log order.
+func (history *History) OfKind(k records.Kind) []Piece {
+	pieces := slices.DeleteFunc(slices.Clone(history.Pieces), func(p Piece) bool { return p.Kind != k })
+	slices.SortStableFunc(pieces, func(a, b Piece) int {
+		return CompareExtents(a.Extent, b.Extent)
+	})
+	return pieces
+}
+
+// chain is a base together with the changes that follow it without a hole.
+type chain struct {
+	base    Piece
+	changes []Piece
+	// End has the index, the revision and the time that the chain reaches.
+	End records.Extent
+	// afterGap is the first piece beyond the end of the chain, or nil if there is none. The
+	// commands between the two are missing.
+	afterGap *Piece
+}
+
+// chainFrom returns the longest chain that begins with base.
+func (history *History) chainFrom(base Piece) chain {
+	c := chain{base: base, End: base.Extent}
+	c.followChanges(history.OfKind(records.KindChanges))
+	c.accountForBases(history.OfKind(records.KindBase))
+	return c
+}
+
+// followChanges extends c with the changes, which are in log order, up to the first hole.
+func (c *chain) followChanges(changes []Piece) {
+	for _, p := range changes {
+		if p.To <= c.End.To {
+			continue
+		}
+		if p.From > c.End.To {
+			c.afterGap = &p
+			break
+		}
+		p.after = c.End.To
+		// If p is more than ordinarySkew older than the piece before it, the leader's clock has
+		// been set back. The chain's end then takes p's lower time. Otherwise one wrong time in the
+		// future would remain the chain's end, whatever follows.
+		if n := len(c.changes); n > 0 && p.Last < c.changes[n-1].Last-OrdinarySkew {
+			c.End.Last = p.Last
+		}
+		c.changes = append(c.changes, p)
+		c.End.To = p.To
+		c.End.Revision = max(c.End.Revision, p.Revision)
+		c.End.Last = max(c.End.Last, p.Last)
+	}
+}
+
+// accountForBases corrects c.afterGap and the time of the chain's end with the history's bases.
+func (c *chain) accountForBases(bases []Piece) {
+	lastBaseTime := c.End.Last
+	for _, p := range bases {
+		if p.To <= c.End.To {
+			lastBaseTime = max(lastBaseTime, p.Last)
+		} else if c.afterGap == nil || p.First < c.afterGap.First || p.To == c.afterGap.From {
+			// A base beyond the end of the chain also shows a gap. It becomes afterGap in
+			// three cases:
+			//   - No piece after the gap is known yet.
+			//   - It is older than the known piece.
+			//   - The known piece continues right from this base. Its times may then be earlier
+			//     than the base's.
+			c.afterGap = &p
+		}
+	}
+
+	// A base within the chain may have been taken long after the last change. It shows that the
+	// last state still held at that time, so the chain extends to it. Before a gap it proves
+	// nothing: the base may come from a replica that was cut off, and had missed later commands.
+	if c.afterGap == nil {
+		c.End.Last = lastBaseTime
+	}
+}
+
+// Chains returns the longest chains of the history, oldest first. A gap separates each chain from
+// the next.
+func (history *History) Chains() (chains []chain) {
+	for _, base := range history.OfKind(records.KindBase) {
+		if n := len(chains); n == 0 || base.To > chains[n-1].End.To {
+			chains = append(chains, history.chainFrom(base))
+		}
+	}
+	return chains
+}
+
+// Moment is the point to which a keyspace is restored. The zero value stands for the latest state
+// in the backup.
+type Moment struct {
+	// Time selects the state after the last command that was applied by then, according to the
+	// clock of the keyspace's leader.
+	Time time.Time
+	// Revision selects the state right after the command that created this revision. It is used
+	// only if Time is zero.
+	Revision int64
+}
+
+// ErrNoMoment says that the backup does not have a keyspace, or not at the moment that was
+// asked for.
+var ErrNoMoment = errors.New("not found in the backup")
+
+func TimeAt(ms int64) time.Time { return time.UnixMilli(ms).UTC() }
+
+// FormatTime formats a time for a message. It keeps the milliseconds, so that a user who gives that
+// time as a Moment gets the same state.
+func FormatTime(ms int64) string { return TimeAt(ms).Format("2006-01-02T15:04:05.000Z07:00") }
+
+// gapError returns the error for a moment that lies in the gap after c.
+func (c *chain) gapError() error {
+	return fmt.Errorf(
+		"%w: nothing leads from revision %d at %s to the object %s of %s; objects are missing, or the backup was restarted, "+
+			"or the bucket was unreachable for too long",
+		ErrNoMoment,
+		c.End.Revision,
+		FormatTime(c.End.Last),
+		c.afterGap.Object.Key,
+		FormatTime(c.afterGap.First),
+	)
+}
+
+// chooseChain returns the chain that reaches m with the shortest replay. histories are those of one
+// name, oldest first. It tries the newest history first, and in each history the newest base that
+// is not later than m.
+func chooseChain(histories []*History, m Moment) (chain, error) {
+	for historyIndex, history := range slices.Backward(histories) {
+		c, found, err := history.chainTo(m)
+		if found || err != nil {
+			return c, err
+		}
+
+		// If this history's keyspace had the name at the moment m, an earlier history would be the
+		// wrong keyspace, so fail. The exception is a time that the user has copied from the list
+		// of an earlier history's spans.
+		if history.isMissingBaseFor(m) && !slices.ContainsFunc(histories[:historyIndex], m.isListedFor) {
+			return chain{}, fmt.Errorf("%w: the base snapshot for that time has expired, is missing, "+
+				"or was not taken yet; it has %s%s",
+				ErrNoMoment, describeSpans([]*History{history}), offerEarlier(histories[:historyIndex], m))
+		}
+	}
+	if m.precedesAll(histories) {
+		return chain{}, fmt.Errorf("%w: %s is too early, so choose a later time: it has %s",
+			ErrNoMoment, FormatTime(m.Time.UnixMilli()), describeSpans(histories))
+	}
+	return chain{}, fmt.Errorf("%w: it has %s", ErrNoMoment, describeSpans(histories))
+}
+
+// offerEarlier returns the end of a refusal, which says how to get m from the last of the earlier
+// histories of a name, or "" if that cannot give it. The backup knows only roughly when a name has
+// passed on, so the user may know better.
+func offerEarlier(earlier []*History, m Moment) string {
+	if len(earlier) == 0 {
+		return ""
+	}
+	c, found, _ := earlier[len(earlier)-1].chainTo(m)
+	if !found {
+		return ""
+	}
+	return fmt.Sprintf("; if an earlier keyspace still had the name then, `keyspace restore` gives it with --group %d --as NEW",
+		c.base.Group)
+}
+
+// precedesAll reports whether m is a time, and histories can restore only later ones.
+func (m Moment) precedesAll(histories []*History) bool {
+	var spans []Span
+	for _, history := range histories {
+		spans = append(spans, history.spans()...)
+	}
+	reachesBack := func(s Span) bool { return !s.From.After(m.Time) }
+	return !m.Time.IsZero() && len(spans) > 0 && !slices.ContainsFunc(spans, reachesBack)
+}
+
+// chainTo returns the chain that reaches m from the newest possible base. If found is false and
+// there is no error, this history does not have m, but an earlier one may. If m lies in a gap, the
+// error comes with the chain before that gap.
+func (history *History) chainTo(m Moment) (_ chain, found bool, _ error) {
+	bases := history.OfKind(records.KindBase)
+	if len(bases) == 0 && m == (Moment{}) && len(history.OfKind(records.KindChanges)) > 0 {
+		return chain{}, false, fmt.Errorf("%w: the base snapshot that %s follows is missing",
+			ErrNoMoment, history.OfKind(records.KindChanges)[0].Object.Key)
+	}
+
+	byRevision := m.Time.IsZero() && m.Revision != 0
+	for i, base := range slices.Backward(bases) {
+		if m.precedes(base) {
+			continue
+		}
+		c := history.chainFrom(base)
+		if !byRevision {
+			// m is a time, or the latest state. If a gap follows the chain, the chain has neither
+			// the latest state nor a time after its end.
+			if c.afterGap != nil && (m.Time.IsZero() || m.Time.UnixMilli() > c.End.Last) {
+				return c, false, c.gapError()
+			}
+			return c, true, nil
+		}
+
+		// m means the state right after the command that created the revision. A base with that
+		// revision may also include later commands that created none. So prefer the chain from the
+		// base before it, if that reaches this far.
+		if base.Revision == m.Revision && i > 0 && history.chainFrom(bases[i-1]).End.To >= base.To {
+			continue
+		}
+		if c.End.Revision >= m.Revision {
+			return c, true, nil
+		}
+		if c.afterGap != nil {
+			return c, false, c.gapError()
+		}
+		break // This history ends before the revision.
+	}
+	return chain{}, false, nil
+}
+
+// precedes reports whether m comes before p. If m is a time, it is compared with the time of the
+// state for a base, and with the time of the first command for changes. If m is a revision, it is
+// compared with the revision at the end of p. The zero Moment precedes nothing.
+func (m Moment) precedes(p Piece) bool {
+	if !m.Time.IsZero() && p.Kind == records.KindBase {
+		return m.Time.UnixMilli() < p.Last
+	} else if !m.Time.IsZero() {
+		return m.Time.UnixMilli() < p.First
+	}
+	return m.Revision > 0 && m.Revision < p.Revision
+}
+
+// isListedFor reports whether m is, to the millisecond, the beginning or the end of one of the
+// history's spans. The user has copied such a time from the list of spans, and means that state
+// even if another keyspace had the name by then. That happens because a keyspace that is replaced
+// applies its last command just after it has lost its name.
+func (m Moment) isListedFor(history *History) bool {
+	return slices.ContainsFunc(history.spans(), func(s Span) bool {
+		return m.Time.Equal(s.From) || m.Time.Equal(s.To)
+	})
+}
+
+// isMissingBaseFor reports whether the keyspace existed at m, although the history has no base that
+// early. A restore must not fall back to an earlier history of the name then. Any of three things
+// shows that the keyspace existed:
+//   - There are changes from that time.
+//   - The retention has removed the first base, and has left a marker in its location
+//     (records.KindBegan).
+//   - m lies between the keyspace's creation and its first base (see awaited).
+func (history *History) isMissingBaseFor(m Moment) bool {
+	has := func(k records.Kind) bool {
+		return slices.ContainsFunc(history.Pieces, func(p Piece) bool {
+			return p.Kind == k && !m.precedes(p)
+		})
+	}
+	// In a keyspace's first base, First is the earliest time at which the keyspace can have got its
+	// name. The base itself is taken a little later.
+	awaited := func(p Piece) bool {
+		return p.Kind == records.KindBase && !m.Time.IsZero() && p.First <= m.Time.UnixMilli()
+	}
+	return !has(records.KindBase) &&
+		(has(records.KindBegan) || has(records.KindChanges) || slices.ContainsFunc(history.Pieces, awaited))
+}
+
+// Span is a period within which a keyspace can be restored to any moment.
+type Span struct {
+	Name  string       `json:"name"`
+	Group wire.GroupID `json:"group"`
+	// From is the time of the span's first state, and To is the time of its last change. Unless
+	// another span follows, the state after that change is still the current one.
+	From time.Time `json:"from"`
+	To   time.Time `json:"to"`
+	// The revisions at From and at To.
+	FromRevision int64 `json:"from_revision"`
+	ToRevision   int64 `json:"to_revision"`
+	// Gap says that the group has later changes, but that the commands in between are missing.
+	Gap bool `json:"gap,omitzero"`
+	// Lost says that later changes of the group were once uploaded, and that none of them is left.
+	// Only Reader.List sets it.
+	Lost bool `json:"lost,omitzero"`
+	// Deleted says that the group is gone, so the span disappears once the retention has passed.
+	Deleted bool `json:"deleted,omitzero"`
+	// Bytes is the stored size of the span's objects.
+	Bytes int64 `json:"bytes"`
+}
+
+// spans returns one Span for each chain.
+func (history *History) spans() (spans []Span) {
+	for _, c := range history.Chains() {
+		s := Span{
+			Name:         c.base.Name,
+			Group:        c.base.Group,
+			From:         TimeAt(c.base.Last),
+			To:           TimeAt(c.End.Last),
+			FromRevision: c.base.Revision,
+			ToRevision:   c.End.Revision,
+			Gap:          c.afterGap != nil,
+			// A piece of records.KindEnded is a marker that the group was deleted.
+			Deleted: len(history.OfKind(records.KindEnded)) > 0,
+		}
+		for _, p := range history.Pieces {
+			if c.base.To <= p.To && p.To <= c.End.To && p.Kind != records.KindEnded {
+				s.Bytes += p.Size()
+			}
+		}
+		spans = append(spans, s)
+	}
+	return spans
+}
+
+func (p *Piece) Size() int64 {
+	if p.Packed != nil {
+		return p.Packed.Length
+	}
+	return p.Object.Size
+}
+
+// describeSpans says in a few words what can be restored.
+func describeSpans(histories []*History) string {
+	var spans []Span
+	for _, history := range histories {
+		spans = append(spans, history.spans()...)
+	}
+	if len(spans) == 0 {
+		return "nothing from which a keyspace of this name can be restored"
+	}
+	first, last := spans[0], spans[len(spans)-1]
+	text := fmt.Sprintf("this keyspace from revision %d at %s to revision %d at %s",
+		first.FromRevision, FormatTime(first.From.UnixMilli()), last.ToRevision, FormatTime(last.To.UnixMilli()))
+	if len(spans) > 1 {
+		text += fmt.Sprintf(", in %d spans with gaps between them", len(spans))
+	}
+	return text
+}
+
+// compareIDs orders histories by name and group id. That is the order in which the groups were
+// made, which need not be the one in which they have had the name (see nameowners.go).
+func compareIDs(a, b *History) int {
+	return cmp.Or(cmp.Compare(a.ID().Name, b.ID().Name), cmp.Compare(a.ID().Group, b.ID().Group))
+}
+
+// hasData reports whether the history has more than markers.
+func (history *History) hasData() bool {
+	return slices.ContainsFunc(history.Pieces, func(p Piece) bool {
+		return p.Kind != records.KindEnded && p.Kind != records.KindBegan
+	})
+}

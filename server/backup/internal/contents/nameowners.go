@@ -1,0 +1,260 @@
+package contents
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"sort"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/internal/host/recovery"
+	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/records"
+)
+
+// A name passes from one group to another when its keyspace is restored in place, or is deleted and
+// created again. Those groups are its owners, and this file puts them in order. Their ids do not:
+// the successor of a restore gets its id when the restore begins, and its name only at the end, so
+// it may replace a keyspace that was created meanwhile. The order comes from, by precedence:
+//  1. The newest saved catalog, which says who has the name, who has lost it, and who has yet to
+//     get it.
+//  2. The last saved row of each former owner, which has its catalog.Tenure (see tenures.go).
+//  3. The times at which the histories begin, for a reader without the private key.
+
+// maxTraced is how many of the last former owners of a name are looked up in the older catalogs.
+// It bounds the downloads for a name that is deleted and created all day.
+const maxTraced = 16
+
+// ownership says how a history relates to its name in a catalog. The values are in the order of
+// time.
+type ownership int
+
+const (
+	formerOwner ownership = iota
+	presentOwner
+	// laterOwner has got the name after the catalog was saved.
+	laterOwner
+)
+
+// ownershipOf returns the standing of a history in view. Without a view, all stand alike.
+func ownershipOf(view *catalog.View, id records.HistoryID) ownership {
+	if view == nil || IsDeleted(view, id.Group) {
+		return formerOwner
+	}
+	g, known := view.FindGroup(id.Group)
+	switch {
+	case known && g.Name == id.Name:
+		return presentOwner
+	case !known || recovery.AwaitsName(view, id.Group):
+		return laterOwner
+	}
+	return formerOwner
+}
+
+// began returns the earliest time at which the history shows its group with the name. A history
+// from the inventory may have begun earlier.
+func (history *History) began() int64 {
+	began := int64(math.MaxInt64)
+	for _, p := range history.Pieces {
+		began = min(began, p.First)
+	}
+	return began
+}
+
+// nameOwner is what decides the place of a history among those of its name.
+type nameOwner struct {
+	records.HistoryID
+	ownership ownership
+	// rank is that of its last row. It is 0 unless the owner was traced, and has lost the name at
+	// upgrade level 9 or later.
+	rank uint64
+	// lostName stands in for a missing rank. It counts the saved catalogs before the first in which
+	// the group has lost the name.
+	lostName int
+	began    int64
+}
+
+func NameOwnerOf(view *catalog.View, history *History) nameOwner {
+	return nameOwner{HistoryID: history.ID(), ownership: ownershipOf(view, history.ID()), began: history.began()}
+}
+
+// CompareOwners orders owners by name, and then oldest first.
+func CompareOwners(a, b nameOwner) int {
+	return cmp.Or(
+		cmp.Compare(a.Name, b.Name),
+		cmp.Compare(a.ownership, b.ownership),
+		cmp.Compare(a.rank, b.rank),
+		cmp.Compare(a.lostName, b.lostName),
+		cmp.Compare(a.began, b.began),
+		cmp.Compare(a.Group, b.Group),
+	)
+}
+
+// SortByOwner sorts histories by name, and then in the order in which they have had it.
+func (a *Account) SortByOwner(ctx context.Context, histories []*History) error {
+	var owners []nameOwner
+	for _, history := range histories {
+		owners = append(owners, NameOwnerOf(a.newest.View, history))
+	}
+	if err := a.sortOwners(ctx, owners); err != nil {
+		return err
+	}
+
+	rank := map[records.HistoryID]int{}
+	for i, h := range owners {
+		rank[h.HistoryID] = i
+	}
+	slices.SortFunc(histories, func(a, b *History) int { return cmp.Compare(rank[a.ID()], rank[b.ID()]) })
+	return nil
+}
+
+// sortOwners sorts owners by name, and then oldest first.
+func (a *Account) sortOwners(ctx context.Context, owners []nameOwner) error {
+	slices.SortFunc(owners, CompareOwners)
+	if !a.needsFormerOwners(owners) {
+		return nil
+	}
+	err := a.traceFormerOwners(ctx, owners)
+	slices.SortFunc(owners, CompareOwners)
+	return err
+}
+
+// needsFormerOwners reports whether the answer may depend on the order of the former ones among
+// the sorted owners. That takes a question about one name, whose present owner does not settle
+// it.
+func (a *Account) needsFormerOwners(owners []nameOwner) bool {
+	isAboutOneName := len(a.Names) == 1 && a.Names[0] != ""
+	if !isAboutOneName || a.newest.View == nil || len(owners) < 2 || owners[1].ownership != formerOwner {
+		return false
+	}
+	last := owners[len(owners)-1]
+	isLatest := a.moment == Moment{} && a.Need == NewestState
+	isOfLast := !a.moment.Time.IsZero() && last.began <= a.moment.Time.UnixMilli()
+	return last.ownership == formerOwner || !(isLatest || isOfLast)
+}
+
+// traceFormerOwners sets the rank of the last former ones among the sorted owners of a name. If a
+// catalog that it needs is unusable, it sets none, and so leaves the order to the times.
+func (a *Account) traceFormerOwners(ctx context.Context, owners []nameOwner) error {
+	end := sort.Search(len(owners), func(i int) bool { return owners[i].ownership != formerOwner })
+	former := owners[max(end-maxTraced, 0):end]
+	if !a.hasTenures() {
+		return a.traceWithoutTenures(ctx, former)
+	}
+
+	ranks := map[wire.GroupID]uint64{}
+	for _, h := range former {
+		row, err := a.lastRow(ctx, h.HistoryID)
+		if isPieceError(err) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		ranks[h.Group] = max(ranks[h.Group], row.rank())
+		// No catalog need have the next owner, if that was deleted by force.
+		ranks[row.Last.Next] = max(ranks[row.Last.Next], row.rank()+min(row.Last.Order, 1))
+	}
+	for i := range former {
+		former[i].rank = ranks[former[i].Group]
+	}
+
+	slices.SortFunc(former, CompareOwners)
+	if unranked := sort.Search(len(former), func(i int) bool { return former[i].rank != 0 }); unranked > 1 {
+		return a.traceWithoutTenures(ctx, former[:unranked])
+	}
+	return nil
+}
+
+// checkNoLaterOwner fails if a restore to m has chosen a keyspace that had lost its name by then,
+// and a later one had got it, of which this timeline of the backup has nothing for m. revision is
+// the last one of source.
+func (a *Account) checkNoLaterOwner(ctx context.Context, source keyspaceSource, m Moment, revision int64) error {
+	id := source.History.ID()
+	if a.newest.View == nil || ownershipOf(a.newest.View, id) != formerOwner {
+		return nil
+	}
+	var row savedRow
+	var err error
+	if a.hasTenures() {
+		row, err = a.lastRow(ctx, id)
+	}
+	// A single keyspace can be restored without a catalog.
+	if err != nil && !isPieceError(err) {
+		return err
+	}
+	next := row.Last.Next
+	// A recovery may have lost the change that has noted the next owner.
+	if next == 0 && m.Time.IsZero() {
+		return a.checkNoLaterOwnerInEarlierTimeline(ctx, source.History, revision)
+	}
+	// A keyspace applies its last command just after it has lost its name.
+	noOtherUntil := max(row.Last.NextSince-1, source.chain.End.Last)
+	mayBeEarlier := row.Last.NextSince == 0 || m.Time.UnixMilli() <= noOtherUntil
+	if next == 0 || (!m.Time.IsZero() && mayBeEarlier) {
+		return nil
+	}
+	return fmt.Errorf("%w: group %d has had the name %s after group %d, and this backup lacks it for that time; "+
+		"look at the other timelines and locations of the backup, or take group %[4]d with --group %[4]d --as NEW",
+		ErrNoMoment, next, id.Name, id.Group)
+}
+
+// checkNoLaterOwnerInEarlierTimeline fails if history is that of a deleted keyspace which has
+// waited for the backup into this timeline, and an earlier timeline seems to have a later owner of
+// its name. The deletion of that owner may have ended first, and then this timeline has nothing of
+// it.
+func (a *Account) checkNoLaterOwnerInEarlierTimeline(ctx context.Context, history *History, revision int64) error {
+	// The base of a waiting deletion ends at that deletion (baseOf), and so before its timeline
+	// began.
+	bases := history.OfKind(records.KindBase)
+	if len(bases) == 0 || bases[0].Last >= a.found.Began || ownershipOf(a.newest.View, history.ID()) != formerOwner {
+		return nil
+	}
+	// The catalog rounds the time of a deletion up to a second.
+	deletedAfter := TimeAt(bases[0].Last).Add(-time.Second)
+	id := history.ID()
+	orTakeThisOne := fmt.Sprintf("--revision %d gives group %d of this timeline", revision, id.Group)
+
+	timelines, err := a.lineage(ctx)
+	if err != nil {
+		return fmt.Errorf("an earlier timeline may have a later keyspace %s: %w; %s", id.Name, err, orTakeThisOne)
+	}
+	for _, timeline := range timelines[1:] {
+		last, found, err := a.lastWrittenIn(ctx, []wire.ClusterID{timeline}, id.Name)
+		if err != nil {
+			return fmt.Errorf("timeline %s may have a later keyspace %s: %w; %s", timeline, id.Name, err, orTakeThisOne)
+		}
+		if found && last.Group != id.Group && last.Time.After(deletedAfter) {
+			return fmt.Errorf("%w: by the clocks, the last keyspace %s is group %d, which ends in an earlier timeline at %s; "+
+				"--life %s gives it, and %s",
+				ErrNoMoment, id.Name, last.Group, FormatTime(last.Time.UnixMilli()), last.Timeline, orTakeThisOne)
+		}
+	}
+	return nil
+}
+
+// lostSuccessor returns the group that has a name in the saved catalog, if the backup has no base
+// of it, and no later owner has one either. Otherwise it returns 0. histories are those of the
+// name.
+func (a *Account) lostSuccessor(histories []*History) (successor wire.GroupID, _ error) {
+	// A single keyspace can be restored without a catalog.
+	if isPieceError(a.noCatalog) || errors.Is(a.noCatalog, errNoCatalog) {
+		return successor, nil
+	} else if a.noCatalog != nil {
+		return successor, a.noCatalog
+	}
+
+	for _, history := range slices.Backward(histories) {
+		if len(history.OfKind(records.KindBase)) == 0 {
+			continue
+		}
+		if id := history.ID(); ownershipOf(a.newest.View, id) == formerOwner {
+			successor, _ = a.newest.Keyspace(id.Name)
+		}
+		break
+	}
+	return successor, nil
+}

@@ -1,0 +1,102 @@
+package contents
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+
+	"flotilla/server/backup/bucket"
+	"flotilla/server/backup/internal/records"
+)
+
+// The inventory goes on naming an object that the bucket has lost. A restore notices that when it
+// reads the object. A dry run reads none, so it looks for the objects of its chains instead. A
+// request for each object would take too long, and a listing of the folder grows with the backup's
+// age. So it lists narrow prefixes, which takes two or three requests for most keyspaces.
+
+// searchesAtOnce is the number of chains whose objects are looked for concurrently. It is larger
+// than fetchesAtOnce, because the answers are small.
+const searchesAtOnce = 100
+
+// mustLookForObjects reports whether a dry run has planned from the inventory.
+func (a *Account) mustLookForObjects() bool {
+	return a.FromInventory && a.isThorough
+}
+
+// failLostPlans gives an error to each plan whose objects are not all found.
+func (r *Reader) failLostPlans(ctx context.Context, plans []plannedRestore) {
+	var sound []*plannedRestore
+	var chains []chain
+	for i := range plans {
+		if plans[i].err == nil {
+			sound = append(sound, &plans[i])
+			chains = append(chains, plans[i].chain)
+		}
+	}
+	for i, err := range r.lookForChains(ctx, chains) {
+		sound[i].err = err
+	}
+}
+
+// lookForChains returns the result of lookForObjects for each chain. If a listing fails, all
+// chains get that error.
+func (r *Reader) lookForChains(ctx context.Context, chains []chain) []error {
+	problems := make([]error, len(chains))
+	err := ListConcurrently(ctx, len(chains), searchesAtOnce, func(ctx context.Context, i int) error {
+		problems[i] = r.lookForObjects(ctx, chains[i])
+		if errors.Is(problems[i], bucket.ErrMissing) {
+			return nil
+		}
+		return problems[i]
+	})
+	if err != nil {
+		return slices.Repeat([]error{err}, len(chains))
+	}
+	return problems
+}
+
+// lookForObjects fails with bucket.ErrMissing if the bucket lacks an object of c.
+func (r *Reader) lookForObjects(ctx context.Context, c chain) error {
+	found := map[string]bool{}
+	for _, p := range c.piecesUpTo(Moment{}) {
+		if p.Packed != nil {
+			continue // The packs have just been listed.
+		}
+
+		// The key itself has the last word, because a directory lists nothing for a part of a name.
+		key := p.Object.Key
+		prefixes := []string{key}
+		if p.Kind == records.KindChanges {
+			prefixes = []string{c.prefixAround(p), key}
+		}
+		for i := 0; i < len(prefixes) && !found[key]; i++ {
+			if err := r.listKeys(ctx, prefixes[i], found); err != nil {
+				return err
+			}
+		}
+		if !found[key] {
+			return &ObjectError{key, bucket.ErrMissing}
+		}
+	}
+	return nil
+}
+
+// listKeys adds the keys that begin with prefix to found.
+func (r *Reader) listKeys(ctx context.Context, prefix string, found map[string]bool) error {
+	for o, err := range r.Bucket.List(ctx, prefix) {
+		if err != nil {
+			return fmt.Errorf("list %s: %w", prefix, err)
+		}
+		found[o.Key] = true
+	}
+	return nil
+}
+
+// prefixAround returns a prefix of the key of p, which is one of the chain's changes. Two such
+// prefixes cover them all.
+func (c *chain) prefixAround(p Piece) string {
+	first, last := c.changes[0], c.changes[len(c.changes)-1]
+	return changesPrefixes(path.Dir(p.Object.Key)+"/", p.From, p.From, last.From-first.From)[0]
+}

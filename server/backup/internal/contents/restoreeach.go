@@ -1,0 +1,277 @@
+package contents
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"sync"
+
+	"filippo.io/age"
+	"golang.org/x/sync/semaphore"
+
+	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/revisions"
+	"flotilla/internal/util/guard"
+	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/records"
+)
+
+// A recovery of the cluster may have to restore many keyspaces from the backup. It names each by an
+// ops.BackupCopy, a "copy", which gives the keyspace's name, its group, and the log index that the
+// backup should reach.
+//
+// The backup stores a keyspace in pieces. A base is the whole state at one log index, and changes
+// are the commands after some index. A History lists all pieces of one group under one
+// name. A chain is a base and the changes that follow it without a hole. This file finds a chain
+// for each copy, and replays the chains concurrently, up to Moment{}, which stands for the
+// latest state.
+//
+// consult may make several passes, each with a new account of the backup. The first uses the
+// inventory, a stored list of the objects that the newest states need. A copy that meets missing or
+// damaged data is tried again in the next pass, finally with a listing of the whole history.
+//
+// Concurrent restores share restoresAtOnce slots. A keyspace takes one slot, and another for each
+// bytesPerSlot that it has in the bucket. So one of 5 MiB takes 6 slots. One of 31 MiB or more
+// takes all 32, and has the temporary disk space to itself.
+const restoresAtOnce, bytesPerSlot = 32, 1 << 20
+
+// plannedRestore says how to restore one copy of a keyspace that a recovery has found in the backup
+// (see Shipper.Compare). The source is valid unless err says why the copy cannot be restored.
+type plannedRestore struct {
+	keyspaceSource
+	err error
+}
+
+// aboutCopies returns the question about the keyspaces of the copies.
+func aboutCopies(copies []ops.BackupCopy) Question {
+	q := Question{Need: NewestState}
+	for _, k := range copies {
+		q.Names = append(q.Names, k.Name)
+	}
+	return q
+}
+
+// planRestores returns a plan for each copies[i] for which wanted(i) is true, and a zero plan for
+// the others.
+func (a *Account) planRestores(ctx context.Context, copies []ops.BackupCopy, wanted func(i int) bool) []plannedRestore {
+	// The nodes may know of later uploads than the bucket records.
+	for _, k := range copies {
+		a.Marks.Add(records.Watermark{Group: k.Group, To: k.Index})
+	}
+
+	// A plan reads objects where pieces overlap, so the copies are planned side by side.
+	plans := make([]plannedRestore, len(copies))
+	panicked := ListConcurrently(ctx, len(copies), FetchesAtOnce, func(ctx context.Context, i int) error {
+		if wanted(i) {
+			plans[i].keyspaceSource, plans[i].err = a.planCopy(ctx, copies[i])
+		}
+		return nil
+	})
+	if panicked != nil {
+		return slices.Repeat([]plannedRestore{{err: panicked}}, len(copies))
+	}
+	return plans
+}
+
+// planCopy plans the restore of the copy k, which is the latest state of its group.
+func (a *Account) planCopy(ctx context.Context, k ops.BackupCopy) (keyspaceSource, error) {
+	histories := a.historiesOf(k.Name)
+	own := slices.IndexFunc(histories, func(history *History) bool { return history.ID().Group == k.Group })
+	if own < 0 || !histories[own].hasData() {
+		err := fmt.Errorf("%w: the objects of group %d were uploaded, but are missing", ErrNoMoment, k.Group)
+		return keyspaceSource{}, err
+	}
+	// Ignore later keyspaces of the same name.
+	source, err := a.planKeyspace(ctx, histories[:own+1], Moment{})
+	if err == nil {
+		_, err = a.completeUntil(source.chain)
+	}
+	return source, err
+}
+
+// CheckCopies predicts, for each of the copies of keyspaces, the error that RestoreCopies would
+// meet, or nil. It reads only an account of the backup, and one object. In a dry run, it also looks
+// for the objects that the inventory names. It is for `flotilla cluster recover`.
+func (r *Reader) CheckCopies(ctx context.Context, copies []ops.BackupCopy) ([]error, error) {
+	// Each pass plans the copies that have an error, so every copy begins with a placeholder error.
+	plans := slices.Repeat([]plannedRestore{{err: ErrNoMoment}}, len(copies))
+	err := r.Consult(ctx, aboutCopies(copies), func(a *Account) error {
+		found := a.planRestores(ctx, copies, func(i int) bool { return plans[i].err != nil })
+		if a.mustLookForObjects() {
+			r.failLostPlans(ctx, found)
+		}
+		var open []string
+		for i := range plans {
+			if plans[i].err != nil {
+				plans[i] = found[i]
+			}
+			if plans[i].err != nil {
+				open = append(open, copies[i].Name)
+			}
+		}
+		return a.narrowTo(open)
+	})
+
+	// Try to open one base, to find out whether the backup is encrypted. If it is, and no private
+	// key was given (r.identities), every copy gets ErrKey.
+	problems := make([]error, len(plans))
+	keyErr := error(nil)
+	tried := false
+	for i, planned := range plans {
+		if planned.err == nil && !tried {
+			keyErr = r.peek(ctx, planned.chain.base, func(io.Reader) {})
+			tried = true
+		}
+		problems[i] = planned.err
+		if planned.err == nil && errors.Is(keyErr, ErrKey) && len(r.Identities) == 0 {
+			problems[i] = ErrKey
+		}
+	}
+	return problems, err
+}
+
+// RestoreCopies rebuilds the copies of many keyspaces concurrently, from one listing. A pack is
+// fetched only once. RestoreCopies passes each state to use, and closes it afterwards. bump is how
+// far the state's revision must be raised to exceed every revision that a keyspace of this name has
+// had.
+//
+// It returns the error of each copy, which may be that of use. It is for `flotilla cluster
+// recover`.
+func (r *Reader) RestoreCopies(
+	ctx context.Context,
+	copies []ops.BackupCopy,
+	use func(i int, s *State, bump int64) error,
+) []error {
+	// problems holds the result of each copy, and also serves as the list of what is left to do.
+	problems := slices.Repeat([]error{errNotTried}, len(copies))
+	err := r.Consult(ctx, aboutCopies(copies), func(a *Account) error {
+		a.restorePending(ctx, copies, problems, use)
+		var open []string
+		for i, err := range problems {
+			if isPending(err) {
+				open = append(open, copies[i].Name)
+			}
+		}
+		if i := slices.IndexFunc(problems, isTransient); i >= 0 {
+			return errors.Join(a.narrowTo(open), problems[i])
+		}
+		return a.narrowTo(open)
+	})
+	for i := range problems {
+		if problems[i] == errNotTried {
+			problems[i] = err
+		}
+	}
+	return problems
+}
+
+// errNotTried is the result of a copy before the first pass.
+var errNotTried = errors.New("it was not tried")
+
+// isPending reports whether a copy with the result err is to be tried in the next pass.
+func isPending(err error) bool {
+	return err == errNotTried || isTransient(err) || IsUnsound(err) || isPieceError(err)
+}
+
+// restorePending restores each copy whose entry in problems is pending, and replaces that entry by
+// the result.
+func (a *Account) restorePending(
+	ctx context.Context,
+	copies []ops.BackupCopy,
+	problems []error,
+	use func(i int, s *State, bump int64) error,
+) {
+	plans := a.planRestores(ctx, copies, func(i int) bool { return isPending(problems[i]) })
+	var chains []chain
+	for _, planned := range plans {
+		chains = append(chains, planned.chain)
+	}
+	// Keep the packs that several chains share in temporary disk space (the spool) until this
+	// function returns. The argument 0 reserves none of that space for other uses.
+	defer a.beginSpool(chains, 0)()
+
+	slots := semaphore.NewWeighted(restoresAtOnce)
+	var restoring sync.WaitGroup
+	for i, planned := range plans {
+		if !isPending(problems[i]) {
+			continue
+		}
+		weight := min(1+storedBytes(planned.chain.piecesUpTo(Moment{}))/bytesPerSlot, restoresAtOnce)
+		problems[i] = planned.err
+		if problems[i] == nil {
+			problems[i] = slots.Acquire(ctx, weight)
+		}
+		if problems[i] == nil {
+			restoring.Go(func() {
+				defer slots.Release(weight)
+				problems[i] = guard.Catch(func() error {
+					return a.restorePlanned(ctx, planned, func(s *State, bump int64) error {
+						return use(i, s, bump)
+					})
+				})
+			})
+		}
+	}
+	restoring.Wait()
+}
+
+// restorePlanned replays one plan, and passes the state and its bump to use.
+func (r *Reader) restorePlanned(ctx context.Context, planned plannedRestore, use func(*State, int64) error) error {
+	s, err := r.replayExactly(ctx, planned.keyspaceSource, Moment{})
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+
+	seen := lastRevisions(planned.namesakes)[planned.chain.base.Name]
+	return use(s, revisions.BumpAbove(seen, s.Revision))
+}
+
+// NewestCatalog returns the last catalog that was saved. If that catalog is damaged or lost, it
+// fails and does not fall back to an older one, which may lack revocations of certificates.
+func (r *Reader) NewestCatalog(ctx context.Context) (*catalog.View, error) {
+	a, err := r.ReadAccount(ctx, Question{Need: NewestState})
+	if err != nil {
+		return nil, err
+	} else if err := a.catalogFault(); err != nil {
+		return nil, err
+	}
+	return a.newest.View, nil
+}
+
+// GroupKey returns the encryption key of the last snapshot of a group of kv, or nil if the snapshot
+// is not encrypted. The encryption (age) gives each file a key of its own, so a node that gets this
+// key can open nothing else. GroupKey learns the key by decrypting the snapshot through a
+// keyRecorder.
+func (r *Reader) GroupKey(ctx context.Context, id wire.GroupID) (fileKey []byte, _ error) {
+	newest, found, err := r.NewestSnapshot(ctx, id)
+	if err != nil || !found {
+		return nil, err
+	}
+	private := r.Identities
+	defer func() { r.Identities = private }()
+	r.Identities = nil
+	for _, identity := range private {
+		r.Identities = append(r.Identities, keyRecorder{identity, &fileKey})
+	}
+	err = r.ReadPieces(ctx, []Piece{newest}, func(records.Extent, io.Reader) error { return nil })
+	return fileKey, err
+}
+
+// keyRecorder wraps a private key, which age calls an identity. When it opens a file, it stores
+// that file's key in fileKey.
+type keyRecorder struct {
+	age.Identity
+	fileKey *[]byte
+}
+
+func (k keyRecorder) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
+	fileKey, err := k.Identity.Unwrap(stanzas)
+	if err == nil {
+		*k.fileKey = slices.Clone(fileKey)
+	}
+	return fileKey, err
+}

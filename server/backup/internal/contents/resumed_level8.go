@@ -1,0 +1,65 @@
+package contents
+
+import (
+	"fmt"
+	"time"
+
+	"flotilla/internal/format/stage"
+	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/records"
+)
+
+// Below upgrade level 9, a keyspace that has lost its name can be resumed, and its writes are then
+// shipped under that former name. Finalizing makes it a live keyspace under its temporary name
+// (catalog.Group.WasResumed), where it gets a new base. So its group has two histories, and the
+// first ends although the group goes on.
+
+// laterName returns the name under which the group of a history has gone on, or "". The catalog
+// knows that while the keyspace is live, and the inventory once an audit has seen it.
+func (a *Account) laterName(id records.HistoryID) string {
+	if a.newest.View != nil {
+		if g, _ := a.newest.FindGroup(id.Group); g.WasResumed() && g.Name != id.Name {
+			return g.Name
+		}
+	}
+	for _, suffix := range []string{stage.ReplacedSuffix(id.Group), stage.DeletedSuffix(id.Group)} {
+		later := records.HistoryID{Name: stage.WithSuffix(id.Name, suffix), Group: id.Group}
+		if later != id && len(a.Recorded.Entries[later]) > 0 {
+			return later.Name
+		}
+	}
+	return ""
+}
+
+// completeUntil is watermarks.completeUntil. A watermark is that of a group, so it says nothing of
+// a history after which the group has gone on.
+func (a *Account) completeUntil(c chain) (time.Time, error) {
+	id := records.HistoryID{Name: c.base.Name, Group: c.base.Group}
+	if a.laterName(id) == "" {
+		return a.Marks.completeUntil(c)
+	}
+	own := Watermarks{id.Group: {Group: id.Group, To: a.Recorded.End(id)}}
+	return own.completeUntil(c)
+}
+
+// resumedError says that a restore has reached the end of a history whose group has gone on.
+type resumedError struct {
+	group wire.GroupID
+	as    string
+}
+
+func (e *resumedError) Error() string {
+	return fmt.Sprintf("%v: group %d was resumed, and its later writes belong to keyspace %s: restore that keyspace",
+		ErrNoMoment, e.group, e.as)
+}
+
+func (e *resumedError) Unwrap() error { return ErrNoMoment }
+
+// checkNotResumed fails if m lies after the end of c, and its group has gone on under another name.
+func (a *Account) checkNotResumed(c chain, m Moment) error {
+	later := a.laterName(records.HistoryID{Name: c.base.Name, Group: c.base.Group})
+	if later == "" || (!m.Time.IsZero() && m.Time.UnixMilli() <= c.End.Last) {
+		return nil
+	}
+	return &resumedError{c.base.Group, later}
+}

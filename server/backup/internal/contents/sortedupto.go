@@ -1,0 +1,172 @@
+package contents
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/raft/wire"
+	"flotilla/server/backup/bucket"
+	"flotilla/server/backup/internal/records"
+	"flotilla/server/backup/internal/storage"
+)
+
+// The floor says from where on the packs must be listed (DESIGN.md#markers-and-the-floor). Busy
+// nodes upload and delete 52,000 packs a day. A bucket with versioning passes a delete marker for
+// each before it comes to the packs that exist, and a replica of the bucket may even keep them all.
+//
+// The key of a pack begins with a time from its node's clock. The invariant is that every pack
+// which counts as shipped is sorted, or has a time from Sorted on. No clock is trusted for that:
+//  1. The coordinator stores the time that it aims at as Announced.
+//  2. It then lists the packs, and raises Sorted to Announced, or to the oldest pack that is left.
+//  3. A node reads Announced after each upload. If the pack has an earlier time, the listing may
+//     have missed it, so the node uploads it again under a later key.
+//
+// Sorting and purging ignore the floor, and so also remove the packs that have strayed below it.
+
+// FetchSortedUpTo returns up to limit bytes of the floor's object, and none if that is missing or
+// archived.
+func FetchSortedUpTo(ctx context.Context, b bucket.Bucket, timeline wire.ClusterID, limit int64) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, StallTimeout)
+	defer cancel()
+	// A download with retries would need to know the size.
+	body, err := WithoutRetries(b).Get(ctx, records.SortedUpToKey(timeline), 0, limit)
+	if errors.Is(err, bucket.ErrMissing) || errors.Is(err, storage.ErrArchived) {
+		return nil, nil
+	} else if err != nil {
+		return nil, fmt.Errorf("read %s: %w", records.SortedUpToKey(timeline), err)
+	}
+	defer body.Close()
+	return io.ReadAll(body)
+}
+
+// ReadSortedUpTo returns the floor of a timeline. It is zero after any failure, which only costs
+// time.
+func ReadSortedUpTo(ctx context.Context, b bucket.Bucket, timeline wire.ClusterID) records.SortedUpTo {
+	content, err := FetchSortedUpTo(ctx, b, timeline, records.MaxIndexBytes)
+	if err != nil {
+		return records.SortedUpTo{}
+	}
+	return records.DecodeSortedUpTo(content, timeline)
+}
+
+// SortedEnds returns the end of each keyspace that has data in the inventory.
+func (v *Inventory) SortedEnds(view *catalog.View, keep time.Duration) (ends []records.SortedEnd) {
+	for id, entries := range v.Entries {
+		hasData := slices.ContainsFunc(entries, func(e records.InventoryEntry) bool {
+			return e.Kind != records.KindEnded
+		})
+		if id.Name == "" || !hasData {
+			continue
+		}
+		end := records.SortedEnd{ID: id, To: v.End(id)}
+		if IsDeleted(view, id.Group) {
+			// The retention counts from the marker of the deletion, which may be yet to come.
+			endedAt := time.Now().UnixMilli()
+			isMarker := func(e records.InventoryEntry) bool { return e.Kind == records.KindEnded }
+			if i := slices.IndexFunc(entries, isMarker); i >= 0 {
+				endedAt = entries[i].Last
+			}
+			end.Until = endedAt + keep.Milliseconds()
+		}
+		ends = append(ends, end)
+	}
+	return ends
+}
+
+// ListUnsortedPacks returns the packs from the floor on, and notes that floor in r. It returns all
+// packs once r.ignoresSortedUpTo is set.
+func (r *Reader) ListUnsortedPacks(ctx context.Context) ([]bucket.Object, error) {
+	r.SortedUpTo = records.SortedUpTo{}
+	if !r.ignoresSortedUpTo {
+		r.SortedUpTo = ReadSortedUpTo(ctx, r.Bucket, r.TimelineID)
+	}
+	return ListPacksFrom(ctx, r.Bucket, r.TimelineID, r.SortedUpTo.Sorted)
+}
+
+// sortedUpToCheck holds the histories that a reader finds against the Ends of the floor from which
+// it has listed the packs. If one falls short, it supplies the pieces of the packs below the floor.
+type sortedUpToCheck struct {
+	reader *Reader
+	// name is the keyspace that is read, or empty for all.
+	name   string
+	sorted int64
+	// unseen has the ends of the histories that have not been checked yet.
+	unseen map[records.HistoryID]wire.Index
+	// below has the pieces in the packs below the floor. It is nil until they are needed.
+	below map[records.HistoryID][]Piece
+}
+
+// newSortedUpToCheck returns the check for the packs that r has just listed.
+func (r *Reader) newSortedUpToCheck(name string) *sortedUpToCheck {
+	c := &sortedUpToCheck{reader: r, name: name, sorted: r.SortedUpTo.Sorted, unseen: map[records.HistoryID]wire.Index{}}
+	for _, end := range r.SortedUpTo.Ends {
+		mayHaveExpired := end.Until != 0 && end.Until <= time.Now().UnixMilli()
+		if !mayHaveExpired && (name == "" || end.ID.Name == name) {
+			// A pack that was lost before its sorting may have been put back. Only a watermark has
+			// its end.
+			c.unseen[end.ID] = max(end.To, r.recordedEnds[end.ID.Group].To)
+		}
+	}
+	return c
+}
+
+// complete adds the pieces below the floor to the history id, if it does not lead to its end.
+func (c *sortedUpToCheck) complete(ctx context.Context, id records.HistoryID, history *History) error {
+	end, expected := c.unseen[id]
+	delete(c.unseen, id)
+	if !expected {
+		return nil
+	}
+	if newest, found := history.newestChain(); found && newest.End.To >= end {
+		return nil
+	}
+
+	if c.below == nil {
+		c.reader.ignoresSortedUpTo = true
+		packs, err := c.reader.ReadPacks(ctx)
+		if err != nil {
+			return err
+		}
+		isAbove := func(o bucket.Object) bool {
+			createdAt, _ := records.PackTime(o.Key)
+			return createdAt >= c.sorted
+		}
+		c.below = c.reader.piecesIn(slices.DeleteFunc(packs, isAbove), c.name)
+	}
+	history.Pieces = append(history.Pieces, c.below[id]...)
+	return nil
+}
+
+// mayMissSortedPacks reports whether the account has no data of a keyspace that an audit has
+// seen. If its first pack was lost before the sorting and then put back, the floor has no end for
+// it, and only the catalog tells its name.
+func (a *Account) mayMissSortedPacks() bool {
+	if a.SortedUpTo.Sorted == 0 || a.newest.View == nil {
+		return false
+	}
+	known := a.ByID()
+	for g := range a.newest.Live() {
+		history := known[records.HistoryID{Name: g.Name, Group: g.ID}]
+		_, wasShipped := a.Marks[g.ID]
+		if wasShipped && isPermanentKeyspace(g) && a.selects(g.Name) && (history == nil || !history.hasData()) {
+			return true
+		}
+	}
+	return false
+}
+
+// dropSortedUpToWith deletes the floor if it names one of the groups ids, which are purged. Storing
+// it without them could undo what a coordinator has just announced. The next sorting stores
+// another.
+func (r *Reader) dropSortedUpToWith(ctx context.Context, ids []wire.GroupID) error {
+	isPurged := func(end records.SortedEnd) bool { return slices.Contains(ids, end.ID.Group) }
+	if !slices.ContainsFunc(ReadSortedUpTo(ctx, r.Bucket, r.TimelineID).Ends, isPurged) {
+		return nil
+	}
+	return r.Bucket.Delete(ctx, []string{records.SortedUpToKey(r.TimelineID)})
+}

@@ -1,0 +1,143 @@
+package contents
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"flotilla/catalog"
+	"flotilla/internal/format/stage"
+	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/records"
+)
+
+// Namesake is a keyspace that has had a name. It is exported for flotilla's own packages.
+type Namesake struct {
+	Group wire.GroupID
+	// Tenant is its tenant id, or 0 if no catalog that can be read has one.
+	Tenant uint64
+	// Lineage is catalog.Group.Lineage.
+	Lineage uint64
+	// HasData is false if the backup has only its row in a catalog, as after a purge.
+	HasData bool
+}
+
+// IsSameTenant reports whether n and other are known to belong to one tenant. A standby's copy is
+// the same tenant as its original.
+func (n Namesake) IsSameTenant(other Namesake) bool {
+	return n.Tenant != 0 && (n.Tenant == other.Tenant || cmp.Or(n.Lineage, n.Tenant) == cmp.Or(other.Lineage, other.Tenant))
+}
+
+// TakenOver returns those of a name's keyspaces, which are in order, whose tenant has later come
+// back from another site. A restore passes the tenant id on, while a follower gets one of its own.
+// It is exported for flotilla's own packages.
+func TakenOver(all []Namesake) (groups []wire.GroupID) {
+	for i, n := range all {
+		cameBack := func(later Namesake) bool { return later.IsSameTenant(n) && later.Tenant != n.Tenant }
+		if slices.ContainsFunc(all[i+1:], cameBack) {
+			groups = append(groups, n.Group)
+		}
+	}
+	return groups
+}
+
+// Namesakes is like Groups, but also says whose each keyspace was. If the last one of the name was
+// deleted and has no data left, it ends with that. Without the decryption key it knows no tenants.
+// It is exported for flotilla's own packages.
+func (r *Reader) Namesakes(ctx context.Context, name string) ([]Namesake, error) {
+	if err := catalog.CheckKeyspaceName(name); err != nil {
+		return nil, err
+	}
+	a, err := r.ReadAccount(ctx, Question{Names: []string{name}, Need: WholeHistory})
+	if err != nil {
+		return nil, err
+	}
+
+	return a.namesakes(ctx, name)
+}
+
+// namesakes implements Namesakes, for an account of that one name.
+func (a *Account) namesakes(ctx context.Context, name string) (all []Namesake, err error) {
+	var last savedRow
+	for _, history := range a.Histories {
+		if a.newest.View != nil {
+			last, err = a.lastRow(ctx, history.ID())
+		}
+		if err != nil && !isPieceError(err) {
+			return nil, err
+		}
+		all = append(all, Namesake{history.ID().Group, a.tenantOf(&last), last.Lineage, true})
+	}
+
+	if last.Name == "" || last.hasNameStill() {
+		return all, nil
+	}
+	purged, err := a.laterWithoutData(ctx, name, &last)
+	if purged.Name != "" {
+		all = append(all, Namesake{Group: purged.ID, Tenant: a.tenantOf(&purged), Lineage: purged.Lineage})
+	}
+	return all, err
+}
+
+// tenantOf returns the tenant id in a row, or 0. Below level 5 a restore does not pass it on.
+func (a *Account) tenantOf(row *savedRow) uint64 {
+	if row.Name == "" || !passesTenantIDsOn(row.in.View) {
+		return 0
+	}
+	return row.TenantID(a.Cluster())
+}
+
+// laterWithoutData returns the last deleted keyspace that has had name after the owner last, and
+// has no history. Its row is zero if there is none.
+func (a *Account) laterWithoutData(ctx context.Context, name string, last *savedRow) (savedRow, error) {
+	stored := a.ByID()
+	lastIn := func(c savedCatalog) (latest savedRow) {
+		after := last
+		for g := range c.Live() {
+			// A deletion ends once a catalog has its row, so the newest may not show that end yet.
+			now := a.newest.StageOf(g.ID)
+			isGone := g.OwnName() == name && (now == stage.Deleted || now == stage.Deleting)
+			row := savedRow{Group: *g, in: c}
+			if isGone && stored[records.HistoryID{Name: name, Group: g.ID}] == nil && row.isAfter(after) {
+				latest, after = row, &row
+			}
+		}
+		return latest
+	}
+	if row := lastIn(a.newest); row.Name != "" {
+		return row, nil
+	}
+
+	catalogs := a.usableCatalogs()
+	for i := len(catalogs) - 2; i >= 0; i-- {
+		if !mayPrecedeDeletion(catalogs, i) {
+			continue
+		}
+		c, err := a.readOlderCatalog(ctx, catalogs[i])
+		if isPieceError(err) {
+			continue
+		} else if err != nil {
+			return savedRow{}, err
+		}
+
+		if row := lastIn(c); row.Name != "" {
+			return row, nil
+		}
+		if at := c.StageOf(last.ID); at != stage.Deleted && !at.HasLostName() {
+			break // All earlier catalogs have only earlier holders.
+		}
+	}
+	return savedRow{}, nil
+}
+
+// mayPrecedeDeletion reports whether catalogs[i] may be the last that has some group.
+func mayPrecedeDeletion(catalogs []Piece, i int) bool {
+	// The mark in a key may be one catalog late (see deletionMark), so only the catalog after the
+	// next one shows that nothing was deleted.
+	return i+2 >= len(catalogs) || catalogs[i].Revision != catalogs[i+2].Revision
+}
+
+// isAfter reports whether r has had its name after other. Without ranks the ids must do.
+func (r *savedRow) isAfter(other *savedRow) bool {
+	return cmp.Or(cmp.Compare(r.rank(), other.rank()), cmp.Compare(r.ID, other.ID)) > 0
+}

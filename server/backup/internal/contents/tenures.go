@@ -1,0 +1,151 @@
+package contents
+
+import (
+	"context"
+	"slices"
+	"sort"
+
+	"flotilla/catalog"
+	"flotilla/internal/format/stage"
+	"flotilla/server/backup/internal/records"
+)
+
+// From upgrade level 9 on, the command that takes a name away notes a catalog.Tenure in the
+// keyspace's row, and that row stays until a catalog with it is saved. So whatever a reader needs
+// to know of a former owner is in one location: the last saved row of its group. This file finds
+// it.
+//
+// Only a forced deletion leaves no tenure. Its last row is that of the live keyspace.
+
+// maxParsed bounds account.parsed. It is more than the depth of a search.
+const maxParsed = 24
+
+// savedRow is the last saved row of a group under one name.
+type savedRow struct {
+	// Group is zero if no catalog has the group with that name.
+	catalog.Group
+	// in is the catalog with the row, or else the last one before the group was gone. next is the
+	// first in which it is gone, and is zero if it is not.
+	in, next savedCatalog
+	// isGoneInAll says that the group was gone before the first catalog. in is the newest then.
+	isGoneInAll bool
+}
+
+// hasTenures reports whether the cluster had upgrade level 9 when it last saved its catalog.
+func (a *Account) hasTenures() bool {
+	return a.newest.View != nil && recordsTenures(a.newest.View)
+}
+
+// usableCatalogs returns the catalogs up to a.newest.
+func (a *Account) usableCatalogs() []Piece { return a.Catalogs[:len(a.Catalogs)-len(a.skipped)] }
+
+// lastRow returns the last saved row of a owner. a.newest must be set.
+func (a *Account) lastRow(ctx context.Context, id records.HistoryID) (row savedRow, err error) {
+	isGone := func(c savedCatalog) bool {
+		g, _ := c.FindGroup(id.Group)
+		return IsDeleted(c.View, id.Group) || (g.WasResumed() && g.Name != id.Name)
+	}
+	row.in = a.newest
+	if isGone(a.newest) {
+		if err := a.listOlderSnapshots(ctx); err != nil {
+			return savedRow{}, err
+		}
+		row.in, row.next, err = a.catalogsAround(ctx, a.usableCatalogs(), a.newest, isGone)
+		if err != nil {
+			return savedRow{}, err
+		}
+	}
+	row.isGoneInAll = isGone(row.in)
+	if g, _ := row.in.FindGroup(id.Group); g.OwnName() == id.Name && !row.isGoneInAll {
+		row.Group = g
+	}
+	return row, nil
+}
+
+// rank orders the owners of a name. It is 0 for one that has lost the name below upgrade level 9.
+//
+// A tenure's Order is a version of the topology. Without one, the owner has lost the name after
+// its last catalog, and so after any tenure that had ended there, and before any other. Doubling
+// the versions leaves room for that.
+func (r *savedRow) rank() uint64 {
+	switch {
+	case r.Last.Order != 0:
+		return 2 * r.Last.Order
+	case r.Stage().HasLostName() || !recordsTenures(r.in.View) || r.isGoneInAll:
+		return 0
+	}
+	return 2*r.in.Topology.Version + 1
+}
+
+// hasNameStill reports whether the keyspace is live in the newest catalog.
+func (r *savedRow) hasNameStill() bool { return r.Stage() == stage.Live && r.next.View == nil }
+
+// hasAccess reports whether the row says whom the keyspace has admitted, at upgrade level 9.
+func (r *savedRow) hasAccess() bool {
+	return r.Last.Order != 0 || (r.Stage() == stage.Live && recordsTenures(r.in.View))
+}
+
+// asItWas returns the row as it was under its own name, and a catalog with that row in place of any
+// other keyspace of the name.
+func (r *savedRow) asItWas() (*catalog.View, catalog.Group) {
+	g := r.Group
+	if !g.Stage().HasLostName() {
+		return r.in.View, g
+	}
+	g.Name, g.Access = g.FormerName, g.Last.Access
+	g.FormerName, g.Until, g.Last = "", 0, catalog.Tenure{}
+
+	view := *r.in.View
+	view.Groups = slices.Clone(view.Groups)
+	for i := range view.Groups {
+		if other := &view.Groups[i]; other.ID == g.ID {
+			*other = g
+		} else if other.Name == g.Name {
+			other.Access = catalog.Access{}
+		}
+	}
+	return &view, g
+}
+
+// readOlderCatalog is readCatalog for a search. The caller must not change the result.
+func (a *Account) readOlderCatalog(ctx context.Context, p Piece) (savedCatalog, error) {
+	if c, found := a.parsed[p.ID()]; found && p.unusable == nil {
+		return c, nil
+	}
+	c, err := a.ReadCatalog(ctx, p)
+	if err != nil {
+		return c, err
+	}
+	if a.parsed == nil || len(a.parsed) >= maxParsed {
+		a.parsed = map[PieceID]savedCatalog{}
+	}
+	a.parsed[p.ID()] = c
+	return c, nil
+}
+
+// catalogsAround returns the last of the catalogs for which isGone is false, or newest if there is
+// none, and the first for which it is true. newest is the content of the last catalog, and isGone
+// is true for it.
+//
+// The search is binary. It treats an unreadable catalog as one that still has the keyspace, and
+// fails only if no later catalog turns out to have it.
+func (a *Account) catalogsAround(
+	ctx context.Context,
+	catalogs []Piece,
+	newest savedCatalog,
+	isGone func(savedCatalog) bool,
+) (last, next savedCatalog, lastErr error) {
+	last, next = newest, newest
+	// The search goes on among the later catalogs after each false, and among the earlier ones
+	// after each true. So the two that are kept here end up as neighbours.
+	sort.Search(len(catalogs)-1, func(i int) bool {
+		c, err := a.readOlderCatalog(ctx, catalogs[i])
+		if err == nil && isGone(c) {
+			next = c
+			return true
+		}
+		last, lastErr = c, err
+		return false
+	})
+	return last, next, lastErr
+}

@@ -1,0 +1,194 @@
+package contents
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"flotilla"
+	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/records"
+)
+
+// verifyHistory returns a verdict for each chain of a history. Changes without any base give one
+// failed verdict.
+func (r *Reader) verifyHistory(
+	ctx context.Context,
+	history *History,
+	live map[wire.GroupID]flotilla.StateHash,
+) (results []Verdict) {
+	chains, spans := history.Chains(), history.spans()
+	// If there is no chain, err is the error that a restore would report.
+	_, err := chooseChain([]*History{history}, Moment{})
+	if len(chains) == 0 && len(history.OfKind(records.KindChanges)) > 0 {
+		return []Verdict{{Name: history.Pieces[0].Name, Group: history.Pieces[0].Group, Err: err}}
+	}
+	for i, c := range chains {
+		v := Verdict{Span: spans[i], End: c.End.To}
+		v.Err = r.verifyChain(ctx, history, c, live, &v)
+		// afterGap is the first piece beyond a gap at the end of the chain. If it is a base, the
+		// backup has only been interrupted. If it has changes, objects were lost, because changes
+		// are uploaded only where they continue an earlier piece.
+		if v.Err == nil && c.afterGap != nil && c.afterGap.Kind == records.KindChanges {
+			v.Err = c.gapError()
+		}
+		results = append(results, v)
+	}
+	return results
+}
+
+// checkpoint is an index at which the replayed state is compared with a base, or with the running
+// keyspace if base is nil.
+type checkpoint struct {
+	index flotilla.Index
+	base  *Piece
+}
+
+// checkpointsOf returns the checkpoints of the chain c, ordered by index.
+func (history *History) checkpointsOf(c chain, live map[wire.GroupID]flotilla.StateHash) (points []checkpoint) {
+	inChain := func(i flotilla.Index) bool { return c.base.To <= i && i <= c.End.To }
+	for _, base := range history.OfKind(records.KindBase) {
+		if base.Extent != c.base.Extent && inChain(base.To) {
+			points = append(points, checkpoint{base.To, &base})
+		}
+	}
+
+	// Also compare with the running keyspace if its index is within the chain. If this is the last
+	// chain (afterGap is nil), try an index beyond its end too, because the entries in between may
+	// not have changed the state.
+	running, known := live[c.base.Group]
+	afterLastChain := c.afterGap == nil && running.Index > c.End.To
+	if known && (inChain(running.Index) || afterLastChain) {
+		points = append(points, checkpoint{index: running.Index})
+	}
+
+	slices.SortStableFunc(points, func(a, b checkpoint) int { return cmp.Compare(a.index, b.index) })
+	return points
+}
+
+// verifyChain replays the chain c, compares the state at each checkpoint, and records the
+// comparisons in v.
+func (r *Reader) verifyChain(
+	ctx context.Context,
+	history *History,
+	c chain,
+	live map[wire.GroupID]flotilla.StateHash,
+	v *Verdict,
+) error {
+	running := live[c.base.Group]
+	points := history.checkpointsOf(c, live)
+	s, err := r.loadBase(ctx, c.base)
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+
+	// compareBefore compares the state with all checkpoints below index, and removes them
+	// from points.
+	compareBefore := func(index flotilla.Index) error {
+		for ; len(points) > 0 && points[0].index < index; points = points[1:] {
+			if err := r.compare(ctx, s, points[0], running.Sum, c.End.To, v); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	// The timeline collects the times of the history, to find out whether a clock was wrong.
+	// addCommand records the time of each replayed command. consumePieces records the times of the
+	// pieces up to an index.
+	times := NewTimeOrder(history)
+	times.consumePieces(c.base.To, commandsUnread)
+	err = r.advance(ctx, s, c.changes, func(next records.Change) (bool, error) {
+		times.addCommand(next)
+		return true, compareBefore(next.Index)
+	})
+	if err != nil {
+		return err
+	}
+	times.consumePieces(c.End.To, commandsSeen)
+	v.Clock = times.describe(c.base.To, c.End.To)
+	// Compare the final state with all remaining checkpoints.
+	return compareBefore(wire.MaxNumber)
+}
+
+// compare checks the replayed state s against the checkpoint p. running is the hash of the running
+// keyspace, and end is the last index of the chain. If the running keyspace is beyond end, a
+// different hash is no error.
+func (r *Reader) compare(
+	ctx context.Context,
+	s *State,
+	p checkpoint,
+	running [32]byte,
+	end flotilla.Index,
+	v *Verdict,
+) error {
+	got, err := s.Sum()
+	if err != nil {
+		return err
+	}
+	if p.base == nil {
+		v.Live = got == running
+		if !v.Live && p.index <= end {
+			return fmt.Errorf("%w: of the backup and of the running keyspace, at revision %d", ErrDiffers, s.Revision)
+		}
+		return nil
+	}
+
+	// Load the base in place of the replayed state. That gives its hash, and the replay goes on
+	// from it.
+	if err := r.rebase(ctx, s, *p.base); err != nil {
+		return err
+	}
+	want, err := s.Sum()
+	if err == nil && got != want {
+		err = fmt.Errorf("%w: of the changes up to revision %d and of %s", ErrDiffers, s.Revision, p.base.Object.Key)
+	}
+	if err == nil {
+		v.Compared++
+	}
+	return err
+}
+
+// rebase replaces the temporary file of s by a new one that is loaded from base. A file keeps
+// everything that was ever written to it, so one file for a whole span could outgrow the disk.
+func (r *Reader) rebase(ctx context.Context, s *State, base Piece) error {
+	err := s.Close()
+	s.store = nil
+	if err != nil {
+		return err
+	}
+	fresh, err := r.loadBase(ctx, base)
+	if err == nil {
+		s.dir = fresh.dir
+		s.store = fresh.store
+		s.Machine = fresh.Machine
+	}
+	return err
+}
+
+// stages divides the history into chains that each lead from one base to the next. They serve to
+// estimate the scratch space, since a verification holds only one stage there at a time.
+func (history *History) stages() (stages []chain) {
+	bases := history.OfKind(records.KindBase)
+	changes := history.OfKind(records.KindChanges)
+	for i, base := range bases {
+		c, reached := chain{base: base}, base.To
+		for _, p := range changes {
+			// Stop at a gap, or once the next base is reached.
+			if p.From > reached || (i+1 < len(bases) && reached >= bases[i+1].To) {
+				break
+			} else if p.To > reached {
+				// Pieces may overlap, so p.after notes the index after which p is needed.
+				p.after, reached = reached, p.To
+				c.changes = append(c.changes, p)
+			}
+		}
+		c.End.To = reached
+		if i+1 < len(bases) {
+			c.End.To = min(reached, bases[i+1].To)
+		}
+		stages = append(stages, c)
+	}
+	return stages
+}

@@ -1,0 +1,114 @@
+package local
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+
+	"flotilla/server/backup/internal/storage"
+)
+
+// workErrors has the last error of each kind of work, and logs when a failure begins or ends.
+type workErrors struct {
+	log *slog.Logger
+	mu  sync.Mutex
+	of  map[string]error
+}
+
+// The kinds of work that can fail, as messages name them.
+const (
+	WorkShipping      = "uploading changes"
+	WorkKeyspace      = "uploading a keyspace"
+	WorkBases         = "uploading a full copy"
+	WorkCatalog       = "saving the catalog"
+	WorkSnapshots     = "saving a group"
+	WorkMaintenance   = "cleaning up the bucket"
+	WorkAuditing      = "checking the bucket"
+	WorkLeftBehind    = "reading an earlier timeline"
+	WorkMissingWrites = "comparing an earlier timeline"
+	WorkGoneNodes     = "looking for uploads of lost nodes"
+	WorkSortedUpTo    = "recording which packs are sorted"
+	WorkDigest        = "recording which catalog is saved"
+)
+
+// AllWork lists the kinds of work. If several fail, Findings reports the first in this order.
+var AllWork = []string{
+	WorkShipping,
+	WorkKeyspace,
+	WorkBases,
+	WorkCatalog,
+	WorkSnapshots,
+	WorkMaintenance,
+	WorkAuditing,
+	WorkLeftBehind,
+	WorkMissingWrites,
+	WorkGoneNodes,
+	WorkSortedUpTo,
+	WorkDigest,
+}
+
+// MaxCauseLength is how much of an error a status shows. It leaves room for a key and some advice.
+const MaxCauseLength = 450
+
+// ErrHeartbeatPending refuses a change of the folder for a short while. It passes by itself, and so
+// does not count as a failure.
+var ErrHeartbeatPending = errors.New("the backup has a heartbeat from before this node's start, " +
+	"or from another cluster, and the node waits to see whether the heartbeat continues")
+
+// Record stores the result of the latest attempt at a kind of work. A nil err ends its failure.
+func (t *workErrors) Record(work string, err error) {
+	if errors.Is(err, ErrHeartbeatPending) {
+		return // The work has not been tried.
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	switch was := t.of[work]; {
+	case err == nil && was != nil:
+		t.log.Info("the backup no longer fails", "at", work)
+		delete(t.of, work)
+	case err != nil:
+		if t.of == nil {
+			t.of = map[string]error{}
+		}
+		t.of[work] = err
+		if was == nil {
+			t.log.Warn("the backup fails", "at", work, "error", err)
+		}
+	}
+}
+
+// EndThrottling clears the error of a kind of work, if that error is only the bucket's refusal of
+// too many requests.
+func (t *workErrors) EndThrottling(work string) {
+	t.mu.Lock()
+	throttled := errors.Is(t.of[work], storage.ErrThrottled)
+	t.mu.Unlock()
+	if throttled {
+		t.Record(work, nil)
+	}
+}
+
+func (t *workErrors) Clear() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.of = nil
+}
+
+func (t *workErrors) Any() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.of) > 0
+}
+
+// First describes the first of the given kinds of work that fails, or returns "".
+func (t *workErrors) First(kinds ...string) string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, work := range kinds {
+		if err := t.of[work]; err != nil {
+			return fmt.Sprintf("%s fails: %.*s", work, MaxCauseLength, err)
+		}
+	}
+	return ""
+}

@@ -1,0 +1,68 @@
+package ship
+
+import (
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/local"
+	"flotilla/server/backup/internal/progress"
+	"flotilla/server/backup/internal/timeline"
+)
+
+// coverage answers from the node's memory whether the backup contains a group's writes.
+type coverage struct {
+	*local.Node
+	positions *progress.Positions
+	forks     *timeline.ForkDetector
+	audits    *audits
+	saver     *snapshotSaver
+}
+
+// hasShipped reports whether the backup at its present location has all that it is to have of a
+// keyspace, up to index. It goes by the node's memory, and confirmStored asks the location.
+func (c *coverage) hasShipped(id flotilla.GroupID, index flotilla.Index) bool {
+	c.positions.SyncSeries()
+	g, _ := c.Host.View().FindGroup(id)
+	at, known, _ := c.positions.Position(id)
+	if !known {
+		// Only the successor of an unfinished restore has nothing that the backup should have.
+		return g.Stage().AwaitsName()
+	}
+	return !c.forks.IsUnverified(id) && c.isFullyShipped(id, &g, at, index)
+}
+
+// isFullyShipped reports whether the position at covers all commands up to index, and nothing else
+// is due. A new name or a new series (isMissingBase) calls for a base, and an audit may call for a
+// refill.
+func (c *coverage) isFullyShipped(id flotilla.GroupID, g *catalog.Group, at progress.Position, index flotilla.Index) bool {
+	needsBase := renamed(g, at) || at.IsMissingBase()
+	return index <= at.Index && !needsBase && !c.audits.of(id).asksForWork()
+}
+
+// savedRow returns the row of keyspace id in the last catalog that this node has saved, or zero.
+// That must be at the present location, and no audit may have found it missing.
+func (c *coverage) savedRow(id flotilla.GroupID) catalog.Group {
+	saved := c.saver.lastCatalogOf(c.positions.SyncSeries())
+	if saved == nil || c.audits.of(wire.MetadataGroup).Baseless {
+		return catalog.Group{}
+	}
+	g, _ := saved.FindGroup(id)
+	return g
+}
+
+// hasShippedAnyGroup is like hasShipped, but also for the groups that are saved as snapshots.
+func (c *coverage) hasShippedAnyGroup(id flotilla.GroupID, index flotilla.Index) bool {
+	if c.Host.View().NameOf(id) != "" {
+		return c.hasShipped(id, index)
+	}
+	series := c.positions.SyncSeries()
+	if c.audits.of(id).Baseless {
+		return false
+	}
+	if id == wire.MetadataGroup {
+		saved := c.saver.lastCatalogOf(series)
+		return saved != nil && saved.Applied >= index
+	}
+	at, known, _ := c.positions.Position(id)
+	return known && at.Index >= index && !c.forks.IsUnverified(id)
+}

@@ -1,0 +1,106 @@
+package timeline
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"flotilla/client/protocol"
+	"flotilla/internal/admin/status/findings"
+	"flotilla/internal/admin/status/findings/emit"
+	"flotilla/internal/format/level"
+	"flotilla/internal/util/phrase"
+	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/local"
+)
+
+// A heartbeat that stands still lets a clone in, while the uploads may go on as if all were well.
+// This file reports that.
+
+var errBeatStalls = errors.New("the bucket does not answer in time")
+
+// silence measures for how long the node that must beat has stored no beat.
+type silence struct {
+	mu sync.Mutex
+	// since is when the node has stored its last beat, or has begun to try. It is zero while it is
+	// not this node's turn to beat.
+	since time.Time
+	// cause is the last failure since then, or nil.
+	cause error
+}
+
+// begin starts the measurement, unless it runs.
+func (s *silence) begin() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.since.IsZero() {
+		s.since, s.cause = time.Now(), nil
+	}
+}
+
+func (s *silence) end() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.since = time.Time{}
+}
+
+// record notes the result of an attempt to beat.
+func (s *silence) record(err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.cause = err
+	if err == nil && !s.since.IsZero() {
+		s.since = time.Now()
+	}
+}
+
+// HeartbeatFailure returns why this node has stored no beat for the lapse, or nil if it has, or
+// need not. It goes by the time, so that it also notices a request that hangs.
+func (h *Heartbeats) HeartbeatFailure() error {
+	if !h.Leads(wire.MetadataGroup) {
+		return nil
+	}
+	quiet := &h.silence
+	quiet.mu.Lock()
+	defer quiet.mu.Unlock()
+	if quiet.since.IsZero() || time.Since(quiet.since) < contents.HeartbeatLapse {
+		return nil
+	}
+	return cmp.Or(quiet.cause, errBeatStalls)
+}
+
+func (h *Heartbeats) HeartbeatFindings() []protocol.Finding {
+	err := h.HeartbeatFailure()
+	if err == nil {
+		return nil
+	}
+	self := h.Host.NodeID()
+	text := phrase.Of("node %d stores no heartbeat, so a clone of this cluster could take the backup over: %s",
+		self, phrase.Detail(fmt.Sprintf("%.*s", local.MaxCauseLength, err)))
+	next := phrase.Next("fix_heartbeat", "fix the cause, and start no clone until then; "+h.heartbeatNeeds())
+	return []protocol.Finding{emit.OnNode(self, findings.BackupUnguarded, text, next)}
+}
+
+// heartbeatNeeds says what a bucket must allow, for an operator whose bucket refuses the beats.
+func (h *Heartbeats) heartbeatNeeds() string {
+	const rights = "the nodes must be able to read, list, write and delete below heartbeats/"
+	if h.Host.View().Level() >= level.Version11 {
+		return rights
+	}
+	return rights + ", and if the bucket limits the versions of an object, run `" + level.FinalizeCommand + "`"
+}
+
+// logFailure logs when the failure of the heartbeat begins and ends.
+func (h *heartbeatSender) logFailure() {
+	err := h.heartbeats.HeartbeatFailure()
+	switch {
+	case err != nil && !h.isFailing:
+		h.Log.Warn("the backup's heartbeat cannot be stored", "error", err)
+	case err == nil && h.isFailing:
+		h.Log.Info("the backup's heartbeat no longer fails")
+	}
+	h.isFailing = err != nil
+}

@@ -1,0 +1,350 @@
+package timeline
+
+import (
+	"context"
+	"slices"
+
+	"flotilla/catalog"
+	"flotilla/internal/admin/revisions"
+	"flotilla/internal/host/recovery"
+	"flotilla/internal/host/restore"
+	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/local"
+	"flotilla/server/backup/internal/records"
+)
+
+// This file decides whether the cluster has the last writes of a group in an earlier timeline.
+//
+// Revisions cannot tell: new writes reuse them after a revert, and a recovery or a restore raises
+// them. But all three keep a group's id and its log indexes. So the cluster has the writes if its
+// log has the timeline's last command at the same index. Where the log cannot tell and a loss is
+// possible, the writes are reported as uncertain. A restore of the cluster begins the log of a
+// group that is no keyspace at a higher index, and records the saved one in the catalog.
+
+// lossVerdict is the result of judging a records.MissingWritesEntry.
+type lossVerdict int
+
+const (
+	lossUndecided lossVerdict = iota // it is left for a later try
+	lossDisproved                    // the log has the life's last command
+	lossUnlikely                     // nothing shows a loss, or an operator has deleted it
+	lossPossible                     // the history is broken, and nothing shows where
+	lossConfirmed
+)
+
+// earlierTimeline is what judging needs to know of a timeline besides its entries. It is zero for
+// one at a former location.
+type earlierTimeline struct {
+	// isRecoveredFrom says that recoveries have led from it to the present timeline.
+	isRecoveredFrom bool
+	// forks are the recoveries of group 0 that may have lost changes of its catalog. isSettled says
+	// that `flotilla cluster recover` has dealt with those.
+	forks     []catalog.Fork
+	isSettled bool
+
+	// reader reads the timeline. ends has the last pieces of its keyspaces, once one was needed.
+	reader *contents.Reader
+	ends   map[string][]contents.GroupEnd
+}
+
+// lossJudge has the evidence for one round of judging.
+type lossJudge struct {
+	view    *catalog.View
+	reached []wire.NodeID
+	// answers has what the leaders have said, under the questions.
+	answers map[leaderEntry]leaderEntry
+	// stored returns the last command of an entry as the backup has it. hasKey is hasKeyOfRevision.
+	// They are called only if needed, because they are costly.
+	stored func(records.MissingWritesEntry, *earlierTimeline) contents.StoredCommand
+	hasKey func(g wire.GroupID, revision int64) (bool, error)
+	// isInPresentTimeline reports whether the backup's present timeline has the group of an entry
+	// too.
+	isInPresentTimeline func(records.MissingWritesEntry) bool
+}
+
+// judgeUndecided judges the undecided entries of record, and removes those that show no loss.
+func (s *lossSearch) judgeUndecided(ctx context.Context, t *local.Target, record *missingWritesRecord) error {
+	// The catalog must know every keyspace that the cluster itself has shipped to an earlier
+	// timeline.
+	if !record.hasUndecided() || !s.ConfirmCatalog(ctx) {
+		return nil
+	}
+	timelines, err := s.openEarlierTimelines(ctx, t, record.timelinesHere())
+	if err != nil {
+		return err
+	}
+	timelineOf := func(e records.MissingWritesEntry) *earlierTimeline {
+		if e.Location != "" {
+			return &earlierTimeline{}
+		}
+		return timelines[e.Timeline]
+	}
+
+	j := lossJudge{view: s.Host.View(), reached: s.Host.Reached()}
+	j.hasKey = func(g wire.GroupID, revision int64) (bool, error) { return s.hasKeyOfRevision(ctx, g, revision) }
+	j.stored = func(e records.MissingWritesEntry, timeline *earlierTimeline) contents.StoredCommand {
+		if timeline.reader == nil {
+			return contents.StoredCommand{}
+		} else if timeline.ends == nil {
+			timeline.ends, _, err = s.keyspaceEnds(ctx, timeline.reader)
+		}
+		return timeline.reader.CommandAtEnd(ctx, endOfEntry(timeline.ends, e).Last)
+	}
+	var presentEnds map[string][]contents.GroupEnd
+	j.isInPresentTimeline = func(e records.MissingWritesEntry) bool {
+		if presentEnds == nil {
+			presentEnds, _, err = s.keyspaceEnds(ctx, t.Reader())
+		}
+		return e.Timeline != t.TimelineID && endOfEntry(presentEnds, e).Last.Group != 0
+	}
+	var questions []leaderEntry
+	for _, e := range record.Entries {
+		if q, exists := j.question(e, timelineOf(e)); e.Undecided && exists {
+			questions = append(questions, q)
+		}
+	}
+	j.answers = s.askLeaders(ctx, questions)
+
+	var kept []records.MissingWritesEntry
+	for _, e := range record.Entries {
+		verdict := lossUndecided
+		if e.Undecided && !e.IsOfWholeTimeline() {
+			verdict = j.judge(e, timelineOf(e))
+		}
+		if err != nil {
+			return err
+		}
+		if e, stays := withVerdict(e, verdict); stays {
+			kept = append(kept, e)
+		}
+	}
+	record.Entries = judgeOtherChanges(kept)
+	return ctx.Err()
+}
+
+func (s *lossSearch) openEarlierTimelines(ctx context.Context, t *local.Target, ids []wire.ClusterID) (map[wire.ClusterID]*earlierTimeline, error) {
+	timelines := map[wire.ClusterID]*earlierTimeline{}
+	for _, id := range ids {
+		timeline := &earlierTimeline{reader: contents.NewReader(t.Bucket, id), isRecoveredFrom: records.DescendsFrom(t.TimelineID, id)}
+		var err error
+		timeline.forks, timeline.isSettled, err = uncheckedForks(ctx, t.Bucket, id, s.Host.View().Recovery().Forks)
+		if err != nil {
+			return nil, err
+		}
+		timelines[id] = timeline
+	}
+	return timelines, nil
+}
+
+// withVerdict returns e after a verdict, and whether it stays in the record. Only a proof overrules
+// what an earlier timeline has found.
+func withVerdict(e records.MissingWritesEntry, verdict lossVerdict) (_ records.MissingWritesEntry, stays bool) {
+	if verdict == lossUndecided {
+		return e, true
+	}
+	stays = verdict >= lossPossible || (verdict == lossUnlikely && e.Confirmed)
+	if !e.Confirmed || verdict == lossConfirmed {
+		e.Uncertain = verdict == lossPossible
+	}
+	e.Confirmed, e.Undecided = true, false
+	return e, stays
+}
+
+// judgeOtherChanges decides the entries of whole lives. A reverted timeline has something that the
+// cluster lacks. If that is in no other group, it must be in the catalog.
+func judgeOtherChanges(entries []records.MissingWritesEntry) (kept []records.MissingWritesEntry) {
+	lacks, waits := map[wire.ClusterID]bool{}, map[wire.ClusterID]bool{}
+	for _, e := range entries {
+		if !e.IsOfWholeTimeline() {
+			lacks[e.Timeline] = lacks[e.Timeline] || e.Confirmed
+			waits[e.Timeline] = waits[e.Timeline] || e.Undecided
+		}
+	}
+	for _, e := range entries {
+		if e.IsOfWholeTimeline() && e.Undecided {
+			if lacks[e.Timeline] {
+				continue
+			}
+			e.Confirmed, e.Undecided = !waits[e.Timeline], waits[e.Timeline]
+		}
+		kept = append(kept, e)
+	}
+	return kept
+}
+
+// isOfAncestor reports whether the catalog has simply gone on from some state of e's timeline.
+// After a new bootstrap an id is that of another keyspace, and a restore of the cluster marks what
+// it leaves out as deleted.
+func isOfAncestor(e records.MissingWritesEntry, timeline *earlierTimeline) bool {
+	return e.Reverted || e.Own || timeline.isRecoveredFrom
+}
+
+// question returns what to ask a leader about e. That is the leader of e's own group, even if that
+// has lost its name since, and otherwise of the keyspace that has the name now.
+func (j lossJudge) question(e records.MissingWritesEntry, timeline *earlierTimeline) (_ leaderEntry, exists bool) {
+	q := leaderEntry{Group: e.End.Group, Index: e.End.To}
+	g, isKnown := j.view.FindGroup(q.Group)
+	if e.End.Name == "" {
+		return q, isKnown && !g.Deleted && g.Name == "" && !e.IsOfWholeTimeline()
+	}
+	// A keyspace that a restore has replaced because it had no quorum may never answer. One that is
+	// kept is waited for, unless its quorum is given up.
+	isSetAside := g.FormerName == e.End.Name && (e.SameCluster || e.Kept)
+	mayAnswer := local.HasMajority(g.Members.Voters, j.reached) || (e.Kept && 2*j.view.LostVoters(&g) < len(g.Members.Voters))
+	if g.Name == e.End.Name || (isSetAside && mayAnswer) {
+		return q, true
+	}
+	q.Group, exists = j.view.Keyspace(e.End.Name)
+	return q, exists && !e.Kept
+}
+
+// judge decides whether the cluster lacks the writes of e.
+func (j lossJudge) judge(e records.MissingWritesEntry, timeline *earlierTimeline) lossVerdict {
+	if j.wasGivenUp(e, timeline) {
+		return lossUnlikely
+	}
+	isLostAt := func(f catalog.Fork) bool { return lostAt(f, j.view, e.End) != "" }
+	if timeline.isRecoveredFrom && !timeline.isSettled && slices.ContainsFunc(timeline.forks, isLostAt) {
+		return lossUndecided // The recovery is not finished, and leftbehind.go warns of that.
+	}
+
+	q, exists := j.question(e, timeline)
+	log, answered := j.answers[q]
+	switch {
+	case !exists:
+		return lossConfirmed
+	case !answered:
+		return lossUndecided
+	case e.End.Name == "":
+		isAncestor := isOfAncestor(e, timeline)
+		if g, _ := j.view.PeekGroup(q.Group); !isAncestor && !e.SameCluster {
+			log = log.beforeLeap(g.SavedIndex)
+		}
+		return judgeOtherGroup(e, log, isAncestor)
+	}
+	return j.judgeKeyspace(e, timeline, log)
+}
+
+// wasGivenUp reports whether e's group was deleted by somebody who wanted none of its writes.
+//
+// Gap: the disks are reverted while the location is down, and a keyspace with the name and the
+// group of a lost one is created, and deleted by force. That passes for a deletion of the lost one,
+// whose writes are then not reported.
+func (j lossJudge) wasGivenUp(e records.MissingWritesEntry, timeline *earlierTimeline) bool {
+	if !isOfAncestor(e, timeline) || !contents.IsDeleted(j.view, e.End.Group) || hasReusedID(j.view, e.End) {
+		return false
+	}
+	if e.Kept && timeline.isRecoveredFrom {
+		return false // A recovery deletes it if the lost nodes had given its name to another.
+	}
+	// After a revert it may have been replaced by an older state, and have expired. Or it was
+	// deleted in its reverted state, which a restore from the present timeline would bring back.
+	_, hasSuccessor := j.view.Keyspace(e.End.Name)
+	return !e.Reverted || !((hasSuccessor && !e.Kept) || j.isInPresentTimeline(e))
+}
+
+// judgeKeyspace is judge for a keyspace about which a leader has answered.
+//
+// Gap: the disks are reverted while the location is down, and the backup then moves. If the
+// keyspace's log is compacted before the old location comes back, nothing shows the loss, and it is
+// not reported.
+func (j lossJudge) judgeKeyspace(e records.MissingWritesEntry, timeline *earlierTimeline, log leaderEntry) lossVerdict {
+	end, isAncestor := e.End, isOfAncestor(e, timeline)
+	// Restores and recoveries raise a revision to the clock.
+	wasRaised := log.Revision > end.Revision && log.Revision >= revisions.Fresh(0, contents.TimeAt(end.Last))
+	if log.Group != end.Group {
+		// The recovery also raises a keyspace that the lost nodes had replaced.
+		isPredecessor := timeline.isRecoveredFrom && recovery.GotNameAfter(j.view, end.Group, log.Group)
+		if wasRaised && !isPredecessor {
+			return j.judgeRestored(end, log.Group)
+		}
+		return lossConfirmed
+	}
+
+	owner, _ := j.view.Keyspace(end.Name)
+	verdict := judgeEntry(end, log, isAncestor, func() contents.StoredCommand { return j.stored(e, timeline) })
+	switch {
+	case verdict == lossDisproved:
+	case !isAncestor && !e.Kept && owner != 0 && owner != log.Group && log.Revision < end.Revision:
+		// The cluster was bootstrapped again, and has restored the keyspace over a new one. That
+		// has not reused the revision, which could otherwise have come into the restored state.
+		return j.judgeRestored(end, owner)
+	case wasRaised && !isAncestor && (e.SameCluster || j.view.Epoch < restore.EpochMargin):
+		// The cluster was bootstrapped again, and a restored keyspace has got the same id. A
+		// restore of the whole cluster would have changed its id and raised its epoch.
+		return j.judgeRestored(end, log.Group)
+	case verdict == lossConfirmed || !log.Compacted || log.Revision == end.Revision:
+	case !isAncestor && !e.SameCluster && !log.Precedes:
+		// The log no longer shows from which state the cluster was restored.
+		return j.judgeRestored(end, log.Group)
+	case e.Reverted || (e.SameCluster && wasRaised && !timeline.isSettled):
+		return lossPossible
+	}
+	return verdict
+}
+
+// judgeRestored decides for a keyspace g that was restored from some unknown state.
+//
+// Gap: after a revert, new writes reach the last lost revision, and the keyspace is restored from
+// them over a day before the backup is compared. The replaced group has then expired with its log,
+// and a key of that revision passes for the lost write, which is not reported.
+func (j lossJudge) judgeRestored(end records.Extent, g wire.GroupID) lossVerdict {
+	hasLastWrite, err := j.hasKey(g, end.Revision)
+	if err == nil && hasLastWrite {
+		return lossUnlikely
+	} else if wire.CodeOf(err) == wire.CodeNoLeader {
+		return lossUndecided
+	}
+	// The last write may also have been a deletion, or have been overwritten since.
+	return lossPossible
+}
+
+// judgeOtherGroup decides for a group that is no keyspace. Its commands have no times, and a revert
+// or a new bootstrap may give another command the same index and term.
+//
+// Gap: the disks are reverted while the location is down, and only writes of kv are lost. Other
+// writes take their place, and the nodes restart again before they reach the backup. The timeline
+// then does not count as reverted, and the loss is not reported.
+func judgeOtherGroup(e records.MissingWritesEntry, log leaderEntry, isAncestor bool) lossVerdict {
+	isExact := e.Term != 0
+	switch {
+	case isExact && (log.Beyond || (!log.Compacted && log.Command.Term != e.Term)):
+		return lossConfirmed
+	case !isAncestor && log.Precedes:
+		return lossDisproved // The cluster was restored from that snapshot.
+	case log.Beyond || e.Reverted || !isAncestor:
+		return lossPossible
+	}
+	return lossUnlikely
+}
+
+// judgeEntry compares the last piece of a keyspace with the entry at the same index of its log.
+// isAncestor says that the cluster has gone on from some state of the piece's timeline.
+func judgeEntry(end records.Extent, log leaderEntry, isAncestor bool, stored func() contents.StoredCommand) lossVerdict {
+	hasCommand, proposedAt := log.Hash != records.ParentHash{}, log.Command.Time
+	switch {
+	case log.Beyond || log.Revision < end.Revision:
+		return lossConfirmed
+	case log.Compacted:
+		// A cluster that is restored from this very state begins its log here.
+		return lossUnlikely
+	case hasCommand && end.Kind == records.KindChanges && proposedAt == end.Last:
+		return lossDisproved
+	}
+
+	if isSame, isKnown := stored().IsSame(log.Hash, log.Command); isSame {
+		return lossDisproved
+	} else if isKnown {
+		return lossConfirmed
+	}
+	// Only the times are left, as when a release before 0.8 has encrypted the piece. That of a
+	// piece of changes may be a little later than its last command (see encodeChanges). A command
+	// without a time is from before the backup began, so an ancestor has it too.
+	isFromBeforeBackup := hasCommand && isAncestor && proposedAt == 0
+	isTooEarly := end.Kind == records.KindChanges && proposedAt < end.Last-contents.OrdinarySkew && !isFromBeforeBackup
+	if proposedAt > end.Last || isTooEarly {
+		return lossConfirmed
+	}
+	return lossUnlikely
+}

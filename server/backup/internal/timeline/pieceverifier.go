@@ -1,0 +1,371 @@
+package timeline
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"sync"
+	"time"
+
+	"flotilla"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/inside"
+	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/local"
+	"flotilla/server/backup/internal/progress"
+	"flotilla/server/backup/internal/records"
+)
+
+// MaxClockSkew is assumed to exceed the difference between the clocks of any two nodes. So if a
+// command's time is that much later than the time of a stored piece, the piece cannot have that
+// command.
+const MaxClockSkew = time.Hour
+
+// UnverifiedPiece is a stored part of a group's history that has yet to be checked against the
+// group's Raft log.
+//
+// If all disks of a cluster are reverted to an earlier state, the backup has commands that the
+// cluster has lost. New commands would then take the same log indexes, and the two histories have
+// "forked" (see forkDetector).
+//
+// The backup stores a group's history in pieces. The nodes remember how far each group has been
+// uploaded ("shipped"), which is the group's position. A piece beyond that position is suspicious,
+// but does not prove a fork. Positions are stored only periodically, so such pieces are usual after
+// a crash of all nodes. The group's log decides: if it lacks the piece's commands, there is a fork.
+// It is enough to check the group's last piece.
+type UnverifiedPiece struct {
+	// Last is the extent of the group's last piece. It says that the piece ends at the log index
+	// To, with the keyspace at Revision. Its own field Last is the time of that end, in Unix
+	// milliseconds. Its Name is that of the keyspace, or empty if the group is no keyspace.
+	Last records.Extent
+	// StartedAt is when the node started to use the backup, or last saw its clock jump, as after a
+	// suspension. It is in Unix milliseconds.
+	StartedAt int64
+}
+
+// pieceVerifier compares the last pieces in the folder with the local logs.
+type pieceVerifier struct {
+	*local.Node
+	positions *progress.Positions
+	forks     *ForkDetector
+}
+
+// verifyPieces checks the unverified pieces against the local replicas. It removes those that match
+// from s.forkDetector.unverified. It returns a description of the first fork that it finds, or "".
+func (v *pieceVerifier) verifyPieces(ctx context.Context, t *local.Target, unverified []UnverifiedPiece) (fork string) {
+	stored := &StoredEnds{Node: v.Node, Target: t, Ctx: ctx}
+	ctx, cancel := context.WithTimeout(ctx, contents.ShipInterval)
+	defer cancel()
+	confirmed := sync.OnceValue(func() bool { return v.ConfirmCatalog(ctx) })
+	for _, pending := range unverified {
+		last := pending.Last
+		if isForeign(v.Host.View(), last) {
+			// The piece contradicts the catalog, for example because the catalog does not know its
+			// group. The local catalog may only have been behind, so check again once it is
+			// confirmed to be up to date.
+			if confirmed() && isForeign(v.Host.View(), last) {
+				return fmt.Sprintf("its %s does not match the catalog", contents.SubjectOf(last))
+			}
+			continue
+		}
+
+		switch v.judgePiece(ctx, t, pending, stored) {
+		case pieceUndecided:
+			continue
+		case pieceAheadOfLog:
+			return fmt.Sprintf("its %s was further at %s than it is now", contents.SubjectOf(last), contents.FormatTime(last.Last))
+		case PieceDiffersFromLog:
+			return fmt.Sprintf("its %s had other commands at %s", contents.SubjectOf(last), contents.FormatTime(last.Last))
+		case PieceAccepted:
+		}
+		v.forks.markVerified(last.Group)
+	}
+	return ""
+}
+
+// PieceVerdict is the result of checking a piece against its group's log.
+type PieceVerdict int
+
+const (
+	pieceUndecided      PieceVerdict = iota // the piece is left for a later try
+	PieceAccepted                           // the piece shows no fork
+	pieceAheadOfLog                         // a fork: the group has not reached the piece's end
+	PieceDiffersFromLog                     // a fork: the log has other commands than the piece
+)
+
+// judgePiece checks one piece against the local replica of its group. If the piece matches and
+// shipping cannot go on from the group's position, it also moves that position to the piece's end.
+func (v *pieceVerifier) judgePiece(ctx context.Context, t *local.Target, pending UnverifiedPiece, stored *StoredEnds) PieceVerdict {
+	last := pending.Last
+	at, known, _ := v.positions.Position(last.Group)
+	r, here := v.Host.Replica(last.Group)
+	remembered := known && at.Index >= last.To // a node remembers shipping the piece
+	if remembered || contents.IsDeleted(v.Host.View(), last.Group) {
+		return PieceAccepted
+	}
+	if !here || r.Err != nil {
+		return pieceUndecided
+	}
+
+	if v.replicaIsBehind(last) {
+		// The replica may only be lagging. There is a fork only if it leads and has all that was
+		// committed. hasAllCommitted takes time, so the other two checks are repeated after it.
+		upToDate := v.Leads(last.Group) && v.hasAllCommitted(ctx, last)
+		if upToDate && v.Leads(last.Group) && v.replicaIsBehind(last) {
+			return pieceAheadOfLog
+		}
+		return pieceUndecided
+	}
+	if last.Group == wire.MetadataGroup {
+		return PieceAccepted // The pieces of the other groups show its forks (isForeign).
+	} else if last.Name == "" {
+		return v.judgeSnapshot(last, stored)
+	}
+	if v.wasOverwritten(pending) || (known && v.hasFewerCommands(last, at)) {
+		return PieceDiffersFromLog
+	}
+	if verdict := v.JudgeLastEntry(pending, stored); verdict != PieceAccepted {
+		return verdict
+	}
+
+	// The piece matches. If the position is lost, or the log does not reach back to it, go on from
+	// the end of the piece. Do not do that if the backup has been begun anew since this node
+	// started, which gives it another Series. Every keyspace must then upload a new full copy.
+	positionUnusable := !known || v.HasCompacted(at.Group, at.Index)
+	if positionUnusable && t.Settings.Series == v.positions.SeriesAtStart {
+		v.resume(t, last)
+	}
+	return PieceAccepted
+}
+
+// judgeSnapshot checks the last snapshot of a group that is no keyspace against the local log,
+// which has reached its index.
+//
+// A revert may give another command the same index and term. But a leader has every committed
+// entry, so one that is older than this node's start was in its log by then. The exception is a
+// leader that was still catching up at its start, when no node remembers the snapshot either. That
+// only begins a timeline needlessly.
+func (v *pieceVerifier) judgeSnapshot(end records.Extent, stored *StoredEnds) PieceVerdict {
+	theirs, err := stored.commandAt(end)
+	if err != nil {
+		return pieceUndecided
+	}
+	id := theirs.ID
+	commands, last, err := v.Host.Group(end.Group).Commands(max(id.Index, 1)-1, id.Index, 1)
+	if id.Term == 0 {
+		return PieceAccepted // The snapshot names no command.
+	} else if err == nil && last == id.Index && local.LastOf(commands).Term != id.Term {
+		return PieceDiffersFromLog
+	}
+
+	startedAt, logEnd, isKnown := v.forks.stateAtStart(end.Group)
+	isFromBeforeStart := end.Last < startedAt
+	switch {
+	case !isKnown || !isFromBeforeStart || id.Index <= logEnd:
+		return PieceAccepted
+	case v.Leads(end.Group):
+		return PieceDiffersFromLog
+	}
+	return pieceUndecided
+}
+
+// replicaIsBehind reports whether the local replica has not reached the end of the piece with the
+// extent e, in its revision or in its commit index.
+func (v *pieceVerifier) replicaIsBehind(e records.Extent) bool {
+	r, _ := v.Host.Replica(e.Group)
+	if m := v.Keyspaces.Store().Lookup(e.Group); m != nil {
+		if _, revision := m.Latest(); revision < e.Revision {
+			return true
+		}
+	}
+	return r.Commit < e.To
+}
+
+// hasAllCommitted reports whether the local replica of e's group, which leads, has applied all that
+// the group had committed before the call. It finds out by making a linearizable read.
+func (v *pieceVerifier) hasAllCommitted(ctx context.Context, e records.Extent) bool {
+	g := v.Host.Group(e.Group)
+	// A group that is no keyspace has an unknown state machine, so no query can be made for it. But
+	// an export begins with a linearizable read too, so start one and abort it.
+	if e.Name == "" {
+		var export abortingWriter
+		_, _ = g.Export(ctx, &export)
+		if !export.written {
+			return false
+		}
+	} else if _, err := inside.Unheld(g).Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil)); err != nil {
+		return false
+	}
+	soon, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	// The caller looks at the replica's status next, which may lag behind the read. Give it a
+	// second to reach the piece's end.
+	_ = g.Wait(soon, e.To)
+	return ctx.Err() == nil
+}
+
+// abortingWriter is a writer that ends an export as soon as it begins, and notes that it has begun.
+type abortingWriter struct{ written bool }
+
+// Write implements io.Writer.
+func (w *abortingWriter) Write([]byte) (int, error) {
+	w.written = true
+	return 0, io.ErrClosedPipe
+}
+
+// wasOverwritten reports whether the log has other commands than the piece, at the same indexes.
+//
+// It finds the log's last command at or before the piece's end. Without a fork, that is the piece's
+// last command, and was proposed no later than the piece's time. It is taken for another command if
+// it was proposed after the node started, or at least maxClockSkew after the piece's time. A piece
+// from after the node's start is never judged to be overwritten.
+//
+// For example, a piece ends at index 50 at 10:00, and the node started at 10:20. If the log's
+// command at index 50 was proposed at 10:25, it cannot be the one in the piece. If the node started
+// only at 14:00, any time from 11:00 on shows that.
+func (v *pieceVerifier) wasOverwritten(pending UnverifiedPiece) bool {
+	// Elections add entries without commands, so search back through up to this many entries.
+	// Commands(index-1, index, 1) reads just the entry at index.
+	const lookBack = 16
+	for index := pending.Last.To; index > 0 && index+lookBack > pending.Last.To; index-- {
+		if commands, _, _ := v.Host.Group(pending.Last.Group).Commands(index-1, index, 1); len(commands) > 0 {
+			proposedAt, _ := mvccwire.ReadTime(commands[0].Data)
+			pieceTime := pending.Last.Last
+			tooLate := min(pending.StartedAt, pieceTime+MaxClockSkew.Milliseconds())
+			return pieceTime < pending.StartedAt && proposedAt >= tooLate
+		}
+	}
+	return false
+}
+
+// JudgeLastEntry compares the end of a piece with the log's entry at the same index. It detects a
+// fork that wasOverwritten misses, because the nodes have restarted since they took the other
+// commands. It reads from the bucket only if the times leave a doubt.
+func (v *pieceVerifier) JudgeLastEntry(pending UnverifiedPiece, stored *StoredEnds) PieceVerdict {
+	end := pending.Last
+	commands, last, err := v.Host.Group(end.Group).Commands(max(end.To, 1)-1, end.To, 1)
+	if err != nil || last != end.To {
+		return PieceAccepted // The log has nothing to compare.
+	}
+	command := local.LastOf(commands)
+	proposedAt := local.TimeIn(command.Data)
+	if end.Revision <= contents.EmptyRevision && end.Kind == records.KindBase && proposedAt <= end.Last {
+		return PieceAccepted // The piece has no write that could be lost.
+	} else if len(commands) > 0 && proposedAt == end.Last {
+		return PieceAccepted
+	}
+
+	theirs, err := stored.commandAt(end)
+	if err != nil {
+		return pieceUndecided
+	}
+	if isSame, isKnown := theirs.IsSame(records.ParentHashOf(command), local.IDOf(command)); isSame {
+		return PieceAccepted
+	} else if isKnown {
+		return PieceDiffersFromLog
+	}
+
+	// A release before 0.8 has encrypted the piece, so only the times are left. The clock of a
+	// command's proposer may have been a little ahead, and the base of a keyspace that has lost
+	// its name is dated back (baseOf).
+	g, _ := v.Host.View().FindGroup(end.Group)
+	mayBeDatedBack := end.Kind == records.KindBase && g.Stage().IsSetAside()
+	if !mayBeDatedBack && end.Last < pending.StartedAt && proposedAt > end.Last+contents.OrdinarySkew {
+		return PieceDiffersFromLog
+	}
+	return PieceAccepted
+}
+
+// StoredEnds reads the last pieces of groups during one call of verifyPieces. It lists the
+// folder at most once. That may take long, so ctx lacks the time limit of that call.
+type StoredEnds struct {
+	Node   *local.Node
+	Target *local.Target
+	Ctx    context.Context
+
+	// reader is nil before the listing, whose results are pieces and err.
+	reader *contents.Reader
+	pieces map[records.Extent]contents.Piece
+	err    error
+}
+
+// commandAt returns what can be read of the last command in the piece with the extent end.
+func (e *StoredEnds) commandAt(end records.Extent) (contents.StoredCommand, error) {
+	ctx, cancel := e.Node.WhileFollowed(e.Ctx, e.Target.Settings)
+	defer cancel()
+	if e.reader == nil {
+		e.reader, e.pieces = e.Target.Reader(), map[records.Extent]contents.Piece{}
+		defer e.Node.Indexes.Share(e.reader)()
+		e.err = e.reader.EachGroup(ctx, contents.NewestState, func(history *contents.History) error {
+			furthest := history.FindEnd().Last.To
+			for _, p := range history.Pieces {
+				if p.To == furthest {
+					e.pieces[p.Extent] = p
+				}
+			}
+			return nil
+		})
+	}
+	p, found := e.pieces[end]
+	if e.err != nil || !found {
+		return contents.StoredCommand{}, e.err
+	}
+	if p.Kind == records.KindSnapshot {
+		return contents.StoredCommand{ID: e.reader.LastCommandOfSnapshot(ctx, p)}, ctx.Err()
+	}
+	return e.reader.CommandAtEnd(ctx, p), ctx.Err()
+}
+
+// hasFewerCommands detects a fork that wasOverwritten misses, in which the empty entries of
+// elections have taken the places of the lost commands.
+//
+// It looks at the log's commands between the position at and the end of the piece e. A command
+// raises the revision by at most one. So if the piece is 10 revisions beyond the position and the
+// log has only 7 commands there, some are lost. hasFewerCommands reports true if the commands are
+// too few in that way, and all were proposed before the time of the piece's end.
+func (v *pieceVerifier) hasFewerCommands(e records.Extent, at progress.Position) bool {
+	commands, last, err := v.Host.Group(e.Group).Commands(at.Index, e.To, local.MaxShareBytes)
+	return err == nil &&
+		last == e.To &&
+		int64(len(commands)) < e.Revision-at.Revision &&
+		!slices.ContainsFunc(commands, func(c flotilla.Command) bool {
+			proposedAt, found := mvccwire.ReadTime(c.Data)
+			return !found || proposedAt >= e.Last
+		})
+}
+
+// resume sets a keyspace's position to the end of its last piece e, after all nodes have lost that
+// position. Shipping then continues from there, so that the crash leaves no gap in the backup. A
+// keyspace that had no position at all also gets a new base, which is a full copy, because the
+// encryption keys may have changed.
+//
+// Gap: a first base that the bucket stores only after the listing is no piece to resume from. The
+// next audit fills the gap before the second base, but only if the log still has the commands.
+func (v *pieceVerifier) resume(t *local.Target, e records.Extent) {
+	// A keyspace that was deleted or replaced since is still shipped under its former name.
+	if g, _ := v.Host.View().FindGroup(e.Group); g.OwnName() == e.Name && v.hasTimedCommandsAfter(e) {
+		v.positions.Merge(t.Settings.Series, []progress.Position{{
+			Group:    e.Group,
+			Name:     e.Name,
+			Index:    e.To,
+			Revision: e.Revision,
+			Shipped:  e.Last,
+		}})
+	}
+}
+
+// hasTimedCommandsAfter reports whether the local log has all committed commands after the piece e,
+// and each has a time. It reads them in parts, because they may fill many packs.
+func (v *pieceVerifier) hasTimedCommandsAfter(e records.Extent) bool {
+	r, _ := v.Host.Replica(e.Group)
+	for after := e.To; after < r.Commit; {
+		commands, last, err := v.Host.Group(e.Group).Commands(after, r.Commit, local.MaxShareBytes)
+		if err != nil || last <= after || !local.AllTimed(commands) {
+			return false
+		}
+		after = last
+	}
+	return true
+}

@@ -1,0 +1,202 @@
+package timeline
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+
+	"flotilla"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/util/guard"
+	"flotilla/internal/util/syncutil"
+	"flotilla/quictransport/peerrpc"
+	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/local"
+	"flotilla/server/backup/internal/progress"
+	"flotilla/server/backup/internal/records"
+)
+
+// This file decides whether a replica that survived the loss of its quorum has every write that the
+// backup has (internal/host/recovery/DESIGN.md#comparing-with-the-backup). If no survivor does, a
+// recovery from the survivors would lose writes.
+//
+// Indexes alone cannot tell. Everything in the backup was committed, but a log that reaches the
+// same index may hold other entries, because a deposed leader keeps entries that no other node
+// received. Conversely, a log whose commit index is lower usually does hold the writes, because a
+// replica forgets its commit index in a crash.
+//
+// So the entries themselves are compared. It is enough to compare the backup's last entry, because
+// two Raft logs with the same entry also agree on all earlier ones. An entry is identified by its
+// records.ParentHash, the hash of its last command's index, term and data.
+//
+// The backup stores a group in pieces: runs of commands (changes), full copies of a keyspace
+// (bases), and snapshots of other groups. A piece ends at the log index To, and at the time Last.
+
+// entriesService asks a node to describe one entry in the log of each of several groups.
+var entriesService = peerrpc.NewService(
+	"backup.entries", peerrpc.Record[logEntries](&local.Codec), peerrpc.Record[logEntries](&local.Codec),
+)
+
+// logEntries is the request and the reply of entriesService. A reply leaves out a group if the node
+// has no replica of it.
+type logEntries struct{ Of []logEntry }
+
+// logEntry describes the entry at Index in a group's log, and the end of that log. A request sets
+// only Group and Index.
+type logEntry struct {
+	Group flotilla.GroupID
+	Index flotilla.Index
+
+	Commit, Last flotilla.Index
+	LastTerm     flotilla.Term
+	// Hash is the records.ParentHash of the entry's last command, and Time is the time in that
+	// command. Both are zero if the entry has no command. They are also zero if the entry is known
+	// to be committed, in which case they are not needed.
+	Hash [16]byte
+	Time int64
+}
+
+// logService describes entries of the local Raft logs to other nodes.
+type logService struct{ *local.Node }
+
+// serveEntries answers entriesService from this node's logs.
+func (s *logService) serveEntries(_ context.Context, _ flotilla.NodeID, q logEntries) (reply logEntries, _ error) {
+	for _, e := range q.Of {
+		r, here := s.Host.Replica(e.Group)
+		g := s.Host.Group(e.Group)
+		var err error
+		e.Last, e.LastTerm, err = g.LogEnd()
+		if err != nil || !here {
+			continue
+		}
+
+		e.Commit = max(r.Commit, r.Applied)
+		if e.Commit < e.Index && e.Index <= e.Last {
+			// An entry that cannot be read keeps a zero hash, which matches nothing.
+			_ = g.ReadLogTail(e.Index-1, func(batch []flotilla.Command) error {
+				for _, c := range batch {
+					if c.Index == e.Index {
+						e.Hash = records.ParentHashOf(c)
+						e.Time, _ = mvccwire.ReadTime(c.Data)
+					}
+				}
+				return contents.ErrStopReading
+			})
+		}
+		reply.Of = append(reply.Of, e)
+	}
+	return reply, nil
+}
+
+// backupEnd is the end of one group's history in the backup, to be checked against the group's
+// surviving replicas. The embedded survivors names the group and the nodes of those replicas, and
+// reader reads the backup. Unless a survivor's log holds that end, the backup is ahead of the
+// survivors.
+type backupEnd struct {
+	survivors
+	reader *contents.Reader
+	// last is the group's last piece in the backup, if there is one. shippedUpTo is the index up to
+	// which the group was uploaded. It is beyond the end of last if objects are missing.
+	last        contents.Piece
+	shippedUpTo flotilla.Index
+
+	// logs has the survivors' answers. held is the result: one of the logs has all writes.
+	logs []logEntry
+	held bool
+}
+
+// findInSurvivorLogs checks, for each of the ends, whether some survivor's log has every write that
+// the backup has. It stores the result in the end's field held. It asks each node about many groups
+// in one call, at most perGossip of them.
+func (cr *Comparer) findInSurvivorLogs(ctx context.Context, ends []*backupEnd) error {
+	asked := map[flotilla.NodeID][]logEntry{}
+	byGroup := map[flotilla.GroupID]*backupEnd{}
+	for _, c := range ends {
+		byGroup[c.group] = c
+		for _, node := range c.nodes {
+			asked[node] = append(asked[node], logEntry{Group: c.group, Index: c.last.To})
+		}
+	}
+
+	for node, entries := range asked {
+		for some := range slices.Chunk(entries, progress.PerGossip) {
+			logs, err := cr.describeLogs(ctx, node, some)
+			if err != nil {
+				return err
+			}
+			for _, e := range logs {
+				if c := byGroup[e.Group]; c != nil {
+					c.logs = append(c.logs, e)
+				}
+			}
+		}
+	}
+
+	var checking errgroup.Group
+	checking.SetLimit(contents.FetchesAtOnce)
+	for _, c := range ends {
+		checking.Go(func() error {
+			return guard.Catch(func() error {
+				c.held = slices.ContainsFunc(c.logs, func(e logEntry) bool {
+					return c.isHeldBy(ctx, e)
+				})
+				return ctx.Err()
+			})
+		})
+	}
+	return checking.Wait()
+}
+
+// describeLogs asks a node to describe the given entries of its logs.
+func (cr *Comparer) describeLogs(ctx context.Context, node flotilla.NodeID, entries []logEntry) ([]logEntry, error) {
+	reply, err := entriesService.Call(ctx, cr.Host, node, logEntries{entries})
+	// The error CodeStaleEpoch means that group 0 has just got a new leader, which has raised the
+	// cluster's epoch. Try again until this node has caught up with that.
+	for flotilla.CodeOf(err) == wire.CodeStaleEpoch && syncutil.Sleep(ctx, local.PollInterval) == nil {
+		reply, err = entriesService.Call(ctx, cr.Host, node, logEntries{entries})
+	}
+	if err != nil {
+		return nil, fmt.Errorf("node %d does not say what its logs have: %w", node, err)
+	}
+	return reply.Of, nil
+}
+
+// isHeldBy reports whether a log is known to have every write that the backup has of its group.
+func (c *backupEnd) isHeldBy(ctx context.Context, log logEntry) bool {
+	if log.Last < c.shippedUpTo {
+		return false
+	}
+	// The index in a snapshot's name is from just before it was made, and may be too low. So
+	// compare with the index and term in its header.
+	if c.last.Kind == records.KindSnapshot {
+		if state, read := c.reader.SnapshotState(ctx, c.last); read {
+			return log.Last >= state.Index && log.LastTerm >= state.Term
+		}
+	}
+
+	switch {
+	case log.Commit >= c.last.To:
+		// The survivor has committed the backup's last index, and committed entries are the same
+		// everywhere.
+		return true
+	case log.Hash == records.ParentHash{}:
+		// The survivor's entry at that index has no command, or could not be read.
+		return false
+	case log.Commit+1 == c.last.To:
+		// The backup's last entry and the survivor's entry at that index both hold commands, and
+		// follow the same committed entry. A new term begins with an empty entry, so neither begins
+		// a term, and both have the term of that committed entry. Entries with the same index and
+		// term are the same.
+		return true
+	}
+
+	if hash := c.reader.HashAtEnd(ctx, c.last); hash != (records.ParentHash{}) {
+		return hash == log.Hash
+	}
+	// The backup's hash cannot be read, as when it is encrypted. Then only the time of the last
+	// command can be compared.
+	return c.last.Kind == records.KindChanges && c.last.Last == log.Time
+}

@@ -8,6 +8,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/format/record"
+	"flotilla/internal/host/cluster/catalogsync"
 	"flotilla/internal/inside"
 	"flotilla/quictransport/peerrpc"
 	"flotilla/raft/voters"
@@ -83,8 +84,6 @@ func (n *Node) ConfirmCatalog(ctx context.Context) bool {
 	}
 	ctx, cancel := context.WithTimeout(ctx, GossipTimeout)
 	defer cancel()
-	// The settings are not needed. Reading them is linearizable, and so brings the local catalog up
-	// to date.
-	_, err := n.Host.Admin().Settings(ctx)
+	err := inside.CatchUp(ctx, n.Host, catalogsync.ModeOf(ctx))
 	return err == nil
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/host/cluster/catalogsync"
 	"flotilla/internal/inside"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/contents"
@@ -108,8 +109,7 @@ func (c *configurer) Configure(ctx context.Context, b catalog.Backup) error {
 
 // settingsBefore returns the present settings, which are about to be replaced by next.
 func settingsBefore(ctx context.Context, n *local.Node, beats *timeline.Heartbeats, next catalog.Backup) (catalog.Backup, error) {
-	// Reading the settings brings the local catalog up to date.
-	if _, err := n.Host.Admin().Settings(ctx); err != nil {
+	if err := inside.CatchUp(ctx, n.Host, catalogsync.ModeOf(ctx)); err != nil {
 		return catalog.Backup{}, err
 	}
 	was := n.Host.View().Backup()

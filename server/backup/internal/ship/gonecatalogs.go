@@ -5,6 +5,8 @@ import (
 	"slices"
 
 	"flotilla/catalog"
+	"flotilla/internal/host/cluster/catalogsync"
+	"flotilla/internal/inside"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/contents"
 	"flotilla/server/backup/internal/local"
@@ -45,10 +47,10 @@ func (mt *maintenance) checkCatalogsOfGone(ctx context.Context, t *local.Target)
 		return nil
 	}
 
-	// This node may have been deposed. Reading the settings brings its catalog up to date.
+	// This node may have been deposed. So it catches up before it concludes anything.
 	ctx, cancel := context.WithTimeout(ctx, contents.ShipInterval)
 	defer cancel()
-	if _, err := mt.Host.Admin().Settings(ctx); err == nil && slices.ContainsFunc(catalogs, isAhead) {
+	if err := inside.CatchUp(ctx, mt.Host, catalogsync.ModeOf(ctx)); err == nil && slices.ContainsFunc(catalogs, isAhead) {
 		mt.forks.NoteFork(t.Settings, "a node that was given up has saved its catalog")
 	}
 	return nil

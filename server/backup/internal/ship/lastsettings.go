@@ -12,6 +12,8 @@ import (
 	"flotilla/internal/admin/carry"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/property"
+	"flotilla/internal/host/cluster/catalogsync"
+	"flotilla/internal/inside"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/contents"
@@ -30,8 +32,7 @@ import (
 // name.
 
 func (c *configurer) HandleShowLastSettings(ctx context.Context, q ops.BackupLocation) (ops.LastSettings, error) {
-	// Reading the settings brings the local catalog up to date.
-	if _, err := c.Host.Admin().Settings(ctx); err != nil {
+	if err := inside.CatchUp(ctx, c.Host, catalogsync.ModeOf(ctx)); err != nil {
 		return ops.LastSettings{}, err
 	}
 	view := c.Host.View()

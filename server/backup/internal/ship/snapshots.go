@@ -220,9 +220,9 @@ func catalogsDiffer(was, now *catalog.View) bool {
 // that was applied just before.
 func (s *snapshotSaver) SaveGroup(ctx context.Context, t *local.Target, id flotilla.GroupID) (key string, err error) {
 	// The keys order the catalogs. A node that has just restarted would choose one from its old
-	// state, and then store the present state under it. Settings brings its catalog up to date.
+	// state, and then store the present state under it. So it catches up first.
 	if id == wire.MetadataGroup {
-		if _, err := s.Host.Admin().Settings(ctx); err != nil {
+		if err := inside.CatchUp(ctx, s.Host, catalogsync.ModeOf(ctx)); err != nil {
 			return "", fmt.Errorf("group %d: %w", id, err)
 		}
 	}

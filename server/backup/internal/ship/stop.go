@@ -10,6 +10,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/format/property"
+	"flotilla/internal/host/cluster/catalogsync"
 	"flotilla/internal/inside"
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/peerrpc"
@@ -204,7 +205,7 @@ func (s *stopper) confirmLead(ctx context.Context, request LastWritesRequest) bo
 	defer cancel()
 	hasCatalog := func() bool { return s.Host.View().Applied >= request.Catalog }
 	if !hasCatalog() {
-		_, _ = s.Host.Admin().Settings(ctx) // That brings the local catalog up to date.
+		_ = inside.CatchUp(ctx, s.Host, catalogsync.ModeOf(ctx))
 	}
 	// The read also makes a group that sleeps elect a leader.
 	return hasCatalog() && inside.Group(s.Host.Group(id)).CatchUp(ctx) == nil && s.Leads(id)

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"flotilla/internal/host/cluster/catalogsync"
 	"flotilla/internal/inside"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/contents"
@@ -181,9 +182,9 @@ func (g *Registry) EnsureRegistered(ctx context.Context, t *local.Target) (err e
 func (g *Registry) beginTimeline(ctx context.Context, t local.Target, next wire.ClusterID) error {
 	ctx, cancel := context.WithTimeout(ctx, local.ProbeTimeout)
 	defer cancel()
-	// Reading the settings brings the local catalog up to date. Do nothing if the backup's settings
+	// Do nothing if the backup's settings
 	// have changed meanwhile.
-	if _, err := g.Host.Admin().Settings(ctx); err != nil || !g.Host.View().Backup().Equal(t.Settings) {
+	if err := inside.CatchUp(ctx, g.Host, catalogsync.ModeOf(ctx)); err != nil || !g.Host.View().Backup().Equal(t.Settings) {
 		return err
 	}
 

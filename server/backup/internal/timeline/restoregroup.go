@@ -10,6 +10,7 @@ import (
 	"filippo.io/age"
 
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/host/cluster/catalogsync"
 	"flotilla/internal/host/recovery"
 	"flotilla/internal/host/steward"
 	"flotilla/internal/inside"
@@ -28,8 +29,7 @@ func (h *RecoveryHandler) RestoreGroup(ctx context.Context, q ops.SavedGroup) (s
 	refusal := func(why any) error {
 		return &wire.Error{Code: wire.CodeConflict, Group: id, Detail: fmt.Sprint(why)}
 	}
-	// Reading the settings brings the local catalog up to date.
-	if _, err := h.Host.Admin().Settings(ctx); err != nil {
+	if err := inside.CatchUp(ctx, h.Host, catalogsync.ModeOf(ctx)); err != nil {
 		return 0, err
 	}
 

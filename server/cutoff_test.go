@@ -14,11 +14,11 @@ import (
 	"flotilla"
 	"flotilla/client"
 	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/testutil/noderig"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/kv"
 	"flotilla/mvcc"
 	"flotilla/quictransport/pki"
-	"flotilla/quictransport/quictest"
 	"flotilla/raft/wire"
 	"flotilla/server/keyspaces"
 )
@@ -31,25 +31,16 @@ func TestANodeThatIsCutOffExportsOnlyForAnAdministrator(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const limit = 5 * time.Second
 		ctx := testenv.Context(t, 10*time.Minute)
-		ca := must[*pki.Authority](t)(pki.CreateCA("test"))
-		network := quictest.NewNetwork(time.Millisecond)
-		t.Cleanup(network.Close)
-		addrs := map[wire.NodeID]string{1: "127.0.0.1:7400", 2: "127.0.0.2:7400"}
+		network := noderig.Simulate(t, noderig.PeerDelay)
+		c := noderig.New(network, noderig.Options[*Service]{Nodes: 2})
 		nodes := map[wire.NodeID]*Service{}
-		for id, addr := range addrs {
-			bundle := must[*pki.Bundle](t)(ca.IssueNode("test", id, nil, time.Hour))
-			cfg := flotilla.Config{
-				Dir:            t.TempDir(),
-				NodeID:         id,
-				Cluster:        "test",
-				InitialCluster: addrs,
-				Conn:           network.Listen(t, addr),
-				Groups:         1,
-				Replication:    1,
-				NewMachine:     func(flotilla.GroupID) flotilla.StateMachine { return kv.New() },
-				TLS:            pki.NewSource(must[*pki.Credentials](t)(bundle.Credentials())),
-				Logger:         slog.New(slog.DiscardHandler),
-			}
+		for _, id := range c.IDs() {
+			cfg := c.Config(id, flotilla.Config{
+				Groups:      1,
+				Replication: 1,
+				NewMachine:  func(flotilla.GroupID) flotilla.StateMachine { return kv.New() },
+				Logger:      slog.New(slog.DiscardHandler),
+			})
 			spaces := must[*keyspaces.Node](t)(keyspaces.Open(&cfg, mvcc.Options{}))
 			node := must[*Service](t)(Open(ctx, cfg, Config{CutOffAfter: limit}))
 			spaces.Start(node.Host)
@@ -69,16 +60,16 @@ func TestANodeThatIsCutOffExportsOnlyForAnAdministrator(t *testing.T) {
 		entry, _ := host.View().FindGroup(id)
 		holder := entry.Voters[0]
 		other := 1 + 2 - holder
-		network.Cut(addrs[holder], addrs[other])
+		c.Cut(holder, other)
 		time.Sleep(limit + time.Second)
 
 		dial := func(i int, rights pki.Rights) *client.Client {
-			cfg := restrictedClient(t, ca, rights, addrs[holder])
+			cfg := restrictedClient(t, c.CA, rights, c.Addrs[holder])
 			cfg.Conn = network.Listen(t, simulatedClient(i))
-			network.Cut(simulatedClient(i), addrs[other]) // A refused client would go there.
-			c := must[*client.Client](t)(client.Dial(ctx, cfg))
-			t.Cleanup(func() { _ = c.Close() })
-			return c
+			network.Cut(simulatedClient(i), c.Addrs[other]) // A refused client would go there.
+			native := must[*client.Client](t)(client.Dial(ctx, cfg))
+			t.Cleanup(func() { _ = native.Close() })
+			return native
 		}
 		admin := dial(0, pki.AllRights())
 		reader := dial(1, readOnly)

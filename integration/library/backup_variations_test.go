@@ -114,11 +114,7 @@ func TestSalvagedCluster(t *testing.T) {
 		c.save() // leaves snapshots
 		add(t, c.hosts[1], 1, 5)
 		want := add(t, c.hosts[1], 1, 7)
-		for _, h := range c.hosts {
-			check(t, h.Kill())
-		}
-
-		clear(c.hosts)
+		c.Kill(c.Running()...)
 		cfg := salvage.Config{
 			Dirs:       []string{c.DirOf(2), c.DirOf(3)},
 			Archive:    filepath.Join(c.Dir, "rescue"),

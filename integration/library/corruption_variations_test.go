@@ -288,7 +288,7 @@ func testCorruptSnapshots(t *testing.T, c *testCluster) {
 	snapshots := func() []string {
 		_, err := c.probes[1].MakeSnapshot(t.Context(), 1)
 		check(t, err)
-		names, err := filepath.Glob(filepath.Join(c.Dir, "node-1", "snap", "1", "*.snap"))
+		names, err := filepath.Glob(filepath.Join(c.DirOf(1), "snap", "1", "*.snap"))
 		check(t, err)
 		if len(names) == 0 {
 			t.Fatal("no snapshot of group 1")

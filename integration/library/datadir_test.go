@@ -6,11 +6,9 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"time"
 
 	"flotilla"
 	"flotilla/internal/testutil/testenv"
-	"flotilla/quictransport/pki"
 )
 
 // A data directory that the first start makes is durable under its name, at each new level: a power
@@ -36,14 +34,9 @@ type idleMachine struct{ flotilla.StateMachine }
 
 // firstStart opens a node of its own cluster and closes it without waiting for anything.
 func firstStart(t *testing.T, dir string) {
-	ca, err := pki.CreateCA("flotilla")
-	check(t, err)
-	bundle, err := ca.IssueNode("flotilla", 1, []string{"127.0.0.1"}, time.Hour)
-	check(t, err)
-	credentials, err := bundle.Credentials()
-	check(t, err)
 	h, err := flotilla.Open(context.Background(), flotilla.Config{
-		Dir: dir, NodeID: 1, Bootstrap: true, Groups: 1, Listen: "127.0.0.1:0", TLS: pki.NewSource(credentials),
+		Dir: dir, NodeID: 1, Bootstrap: true, Groups: 1, Listen: "127.0.0.1:0",
+		Cluster: "test", TLS: newCluster(t, 0).source(1),
 		NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return idleMachine{} },
 	})
 	check(t, err)

@@ -78,7 +78,7 @@ func TestMetadataRestoredFromASnapshot(t *testing.T) {
 		}
 
 		c.close(1)
-		stored, err := catalog.Inspect(c.Dir+"/node-1/catalog.db", time.Second)
+		stored, err := catalog.Inspect(c.DirOf(1)+"/catalog.db", time.Second)
 		check(t, err)
 		if stored.Epoch != next.Epoch || stored.Applied != before.Applied+200 {
 			t.Errorf("on disk: epoch %d, applied %d", stored.Epoch, stored.Applied)

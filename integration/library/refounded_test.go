@@ -17,11 +17,7 @@ import (
 func withRefoundedCluster(t *testing.T, f func(t *testing.T, c *testCluster, mount func(flotilla.NodeID))) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) { // certificates that outlast the test's days
-			bundle, err := c.CA.IssueNode("test", cfg.NodeID, []string{"127.0.0.1"}, 90*24*time.Hour)
-			check(t, err)
-			credentials, err := bundle.Credentials()
-			check(t, err)
-			cfg.TLS = pki.NewSource(credentials)
+			cfg.TLS = pki.NewSource(c.Credentials(cfg.NodeID, 90*24*time.Hour))
 		}
 		c.openAll()
 		add(t, c.hosts[1], 1, 5)

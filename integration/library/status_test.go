@@ -116,10 +116,7 @@ func TestNotReadyWhileAGroupCannotRebuild(t *testing.T) {
 
 func TestExpiryIsLogged(t *testing.T) {
 	simulated(t, 1, func(t *testing.T, c *testCluster) {
-		bundle, err := c.CA.IssueNode("test", 1, nil, 70*time.Second)
-		check(t, err)
-		credentials, err := bundle.Credentials()
-		check(t, err)
+		credentials := c.Credentials(1, 70*time.Second)
 		var log bytes.Buffer
 		c.change = func(cfg *flotilla.Config) {
 			cfg.TLS, cfg.Logger = pki.NewSource(credentials), slog.New(slog.NewTextHandler(&log, nil))

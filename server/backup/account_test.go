@@ -1,6 +1,6 @@
 //go:build integration
 
-package backup
+package backup_test
 
 import (
 	"context"
@@ -202,7 +202,7 @@ func (c *cluster) sortAndLoseThePart() {
 		to := c.openTarget()
 		packs, err := contents.ListPacks(c.t.Context(), to.Bucket, to.TimelineID)
 		check(c.t, err)
-		_, err = (&ship.Batch{Limit: ship.MaxSpoolBytes}).Sort(c.t.Context(), to, c.dir, packs)
+		_, err = (&ship.Batch{Limit: ship.MaxSpoolBytes}).Sort(c.t.Context(), to, c.Dir, packs)
 		check(c.t, err)
 	})...)
 }

@@ -1,4 +1,4 @@
-package backup
+package backup_test
 
 import (
 	"context"
@@ -32,7 +32,7 @@ func (c *cluster) auditNow() []string {
 
 func (c *cluster) moveBackup() {
 	c.t.Helper()
-	c.source.URL = filepath.Join(c.dir, "elsewhere")
+	c.source.URL = filepath.Join(c.Dir, "elsewhere")
 	c.configure(catalog.Backup{})
 }
 

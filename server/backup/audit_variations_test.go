@@ -1,6 +1,6 @@
 //go:build integration
 
-package backup
+package backup_test
 
 import (
 	"errors"
@@ -124,7 +124,7 @@ func TestLostPositionsLeaveNoGap(t *testing.T) {
 		g := c.createBackedUp("a")
 		m := c.apply(g, put("k", "1", 0))
 		c.killAll()
-		c.remove(filepath.Join(c.dir, "1", progress.PositionsFile))
+		c.remove(filepath.Join(c.DirOf(1), progress.PositionsFile))
 		c.startAll()
 		c.wait(3 * contents.ShipInterval)
 		c.expect("a", contents.Moment{Time: m.time}, m)

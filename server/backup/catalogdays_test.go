@@ -1,6 +1,6 @@
 //go:build integration
 
-package backup
+package backup_test
 
 import (
 	"testing"
@@ -71,7 +71,7 @@ func (c *cluster) catalogLeader() *ship.Shipper {
 
 // elect has the next node lead group 0.
 func (c *cluster) elect() {
-	c.lead(wire.MetadataGroup, c.catalogLeader().Host.NodeID()%flotilla.NodeID(len(c.addrs))+1)
+	c.lead(wire.MetadataGroup, c.catalogLeader().Host.NodeID()%flotilla.NodeID(len(c.Addrs))+1)
 }
 
 // expectNoLoss audits, and checks that no audit so far has found a loss.
@@ -141,7 +141,7 @@ func TestRecoveryAfterTheEndOfARunKeepsTheTimeline(t *testing.T) {
 				c.expectWholeCatalog("at the end of the run")
 
 				c.killAll()
-				c.start(3)
+				c.Start(3)
 				c.recoverWithout([]flotilla.NodeID{1, 2})
 				s := c.nodes[3]
 				if view := s.Host.View(); view.Backup().Timeline != "" || !s.Reconciler.IsReconciled(view) {

@@ -1,6 +1,6 @@
 //go:build integration
 
-package backup
+package backup_test
 
 import (
 	"context"
@@ -34,11 +34,11 @@ func TestRecoveryThatLosesNothingKeepsTheTimeline(t *testing.T) {
 		gone := []flotilla.NodeID{survivor%3 + 1, (survivor+1)%3 + 1}
 		c.kill(survivor)
 		each(gone, c.kill)
-		each(gone, c.start) // They remember nothing that is only in memory.
+		c.Start(gone...) // They remember nothing that is only in memory.
 		c.writeAndExpect(g, "late")
 		c.wait(3 * contents.ShipInterval)
 		c.killAll()
-		c.start(survivor)
+		c.Start(survivor)
 		c.recoverWithout(gone)
 
 		s := c.nodes[survivor]

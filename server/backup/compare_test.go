@@ -1,6 +1,6 @@
 //go:build integration
 
-package backup
+package backup_test
 
 import (
 	"context"
@@ -31,7 +31,7 @@ func (c *cluster) cutOff(left *ship.Shipper) (gone []flotilla.NodeID) {
 	delete(c.nodes, left.Host.NodeID())
 	for id := range c.nodes {
 		gone = append(gone, id)
-		c.net.Cut(c.addrs[left.Host.NodeID()], c.addrs[id])
+		c.Cut(left.Host.NodeID(), id)
 	}
 	return gone
 }
@@ -130,7 +130,7 @@ func TestBackupIsComparedWithTheSurvivor(t *testing.T) {
 		}
 
 		// The lost nodes start again, out of the survivor's reach.
-		each(gone, c.start)
+		c.Start(gone...)
 		c.wait(6 * contents.ShipInterval)
 		c.timelines(2)
 		if !strings.Contains(fmt.Sprint(c.nodes[gone[0]].Reporter.Findings()), "recovered without this node") {
@@ -153,7 +153,7 @@ func TestSurvivorWithALowCommitIndexIsNotBehind(t *testing.T) {
 		c.kill(follower)
 		c.wait(3 * contents.ShipInterval)
 		c.killAll()
-		c.start(follower)
+		c.Start(follower)
 		c.wait(contents.ShipInterval)
 		ahead, result := c.compared(c.nodes[follower], g)
 		last, _, _ := c.nodes[follower].Host.Group(g).LogEnd()

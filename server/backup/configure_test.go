@@ -1,6 +1,6 @@
 //go:build integration
 
-package backup
+package backup_test
 
 import (
 	"context"
@@ -31,13 +31,13 @@ const yearSeconds = 365 * 24 * 60 * 60
 
 // linkToBackup returns another name for the backup's directory.
 func (c *cluster) linkToBackup() string {
-	link := filepath.Join(c.dir, "link")
+	link := filepath.Join(c.Dir, "link")
 	check(c.t, os.Symlink(c.source.URL, link))
 	return link
 }
 
 func (c *cluster) copyOfBackup() string {
-	path := filepath.Join(c.dir, "copy")
+	path := filepath.Join(c.Dir, "copy")
 	check(c.t, os.CopyFS(path, os.DirFS(c.source.URL)))
 	return path
 }
@@ -70,7 +70,7 @@ func TestLastSettingsAreFoundUnderEveryName(t *testing.T) {
 			}
 			want.IsPresent = false
 			c.expectLastSettings(copied, want)
-			c.expectLastSettings(filepath.Join(c.dir, "new"), ops.LastSettings{})
+			c.expectLastSettings(filepath.Join(c.Dir, "new"), ops.LastSettings{})
 		}
 
 		expect(true)
@@ -99,7 +99,7 @@ func TestLatestEncryptionIsRememberedAfterAStop(t *testing.T) {
 	withAndWithoutEncryption(t, func(t *testing.T, c *cluster, b catalog.Backup) {
 		c.configure(b)
 		c.stopBackup()
-		got, err := c.nodes[1].Configurer.HandleShowLastSettings(t.Context(), ops.BackupLocation{URL: filepath.Join(c.dir, "new")})
+		got, err := c.nodes[1].Configurer.HandleShowLastSettings(t.Context(), ops.BackupLocation{URL: filepath.Join(c.Dir, "new")})
 		if err != nil || got.LatestWasEncrypted != (len(b.Recipients) > 0) {
 			t.Errorf("with %d keys: %+v, %v", len(b.Recipients), got, err)
 		}
@@ -140,7 +140,7 @@ func TestLastSettingsOfALostClusterThatWasEncrypted(t *testing.T) {
 		c.configure(b)
 		recorded := carry.ClusterMissing(property.WholeCluster, c.nodes[1].Host.View())
 		c.killAll()
-		c.remove(filepath.Join(c.dir, "1"))
+		c.remove(c.DirOf(1))
 		c.startAll()
 		c.expectLastSettings(c.source.URL, ops.LastSettings{Encrypted: true})
 		_, err := c.nodes[1].Host.Group(0).Propose(t.Context(), catalog.SetMissing{Missing: recorded}.Append(nil))
@@ -148,7 +148,7 @@ func TestLastSettingsOfALostClusterThatWasEncrypted(t *testing.T) {
 
 		want := ops.LastSettings{KeepSeconds: yearSeconds, EverySeconds: 60, Encrypted: true, IsInherited: true}
 		c.expectLastSettings(c.source.URL, want)
-		got, err := c.nodes[1].Configurer.HandleShowLastSettings(t.Context(), ops.BackupLocation{URL: filepath.Join(c.dir, "new")})
+		got, err := c.nodes[1].Configurer.HandleShowLastSettings(t.Context(), ops.BackupLocation{URL: filepath.Join(c.Dir, "new")})
 		if err != nil || !got.LatestWasEncrypted {
 			t.Errorf("at a new place: %+v, %v", got, err)
 		}
@@ -159,7 +159,7 @@ func TestLastSettingsOfALostCluster(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		c.configure(catalog.Backup{KeepSeconds: yearSeconds, EverySeconds: 60})
 		c.killAll()
-		c.remove(filepath.Join(c.dir, "1"))
+		c.remove(c.DirOf(1))
 		c.startAll()
 		want := ops.LastSettings{KeepSeconds: yearSeconds, EverySeconds: 60}
 		c.expectLastSettings(c.source.URL, want)
@@ -323,7 +323,7 @@ func TestOmittedDurationsKeepTheirLastValuesForTheLocation(t *testing.T) {
 		expectKept("no other change")
 		c.stopBackup()
 		expectKept("a stop")
-		elsewhere := catalog.Backup{To: filepath.Join(c.dir, "elsewhere"), KeepSeconds: 600, EverySeconds: 600}
+		elsewhere := catalog.Backup{To: filepath.Join(c.Dir, "elsewhere"), KeepSeconds: 600, EverySeconds: 600}
 		check(t, c.nodes[1].Configurer.Configure(t.Context(), elsewhere))
 		expectKept("a move")
 	})
@@ -331,7 +331,7 @@ func TestOmittedDurationsKeepTheirLastValuesForTheLocation(t *testing.T) {
 
 func TestTheLocationMustLieOutsideEveryDataDirectory(t *testing.T) {
 	simulateRunning(t, 2, func(t *testing.T, c *cluster) {
-		inner, link := filepath.Join(c.nodes[1].Dir, "inner"), filepath.Join(c.dir, "link")
+		inner, link := filepath.Join(c.nodes[1].Dir, "inner"), filepath.Join(c.Dir, "link")
 		check(t, os.Mkdir(inner, 0o700))
 		check(t, os.Symlink(inner, link))
 		for _, location := range []string{c.nodes[1].Dir, inner, link, link + "/new/place", c.nodes[2].Dir + "/backups"} {

@@ -1,6 +1,6 @@
 //go:build integration
 
-package backup
+package backup_test
 
 import (
 	"bytes"
@@ -38,7 +38,7 @@ func (c *cluster) twoOfFive(b catalog.Backup) (g flotilla.GroupID, stay, gone []
 	g = c.create("a")
 	c.configure(b)
 	r, _ := c.leader(g).Host.Replica(g)
-	for id := range c.addrs {
+	for id := range c.Addrs {
 		stay = r.Voters[:2]
 		if !slices.Contains(stay, id) {
 			gone = append(gone, id)
@@ -67,9 +67,9 @@ func (c *cluster) dial(at flotilla.NodeID) *client.Client {
 	c.t.Helper()
 	testenv.EmptyPools()
 	cl, err := client.Dial(c.t.Context(), client.Config{
-		Endpoints: []string{c.addrs[at]},
+		Endpoints: []string{c.Addrs[at]},
 		TLS:       c.nodes[at].Host.TLS().DialNode(protocol.ALPN, 0),
-		Conn:      c.net.Listen(c.t, "127.0.10.99:7400"),
+		Conn:      c.Net.Listen(c.t, "127.0.10.99:7400"),
 	})
 	check(c.t, err)
 	return cl
@@ -89,7 +89,7 @@ func (c *cluster) expectPartialArchive(at flotilla.NodeID, g flotilla.GroupID) {
 		Epoch:     host.Epoch(),
 		Saved:     time.Now().UTC().Truncate(time.Second),
 	}
-	hollow, err := archive.Create(filepath.Join(c.dir, "hollow.snap"), m, archive.Fresh)
+	hollow, err := archive.Create(filepath.Join(c.Dir, "hollow.snap"), m, archive.Fresh)
 	check(c.t, err)
 	_, err = cl.SaveWithout(c.t.Context(), hollow, []flotilla.GroupID{0, 1, g}, nil)
 	if e, ok := errors.AsType[*client.Error](err); !ok || e.Code != "no_leader" {
@@ -97,7 +97,7 @@ func (c *cluster) expectPartialArchive(at flotilla.NodeID, g flotilla.GroupID) {
 	}
 
 	check(c.t, hollow.Abort())
-	f, err := archive.Create(filepath.Join(c.dir, "partial.snap"), m, archive.Fresh)
+	f, err := archive.Create(filepath.Join(c.Dir, "partial.snap"), m, archive.Fresh)
 	check(c.t, err)
 	headers, err := cl.SaveWithout(c.t.Context(), f, []flotilla.GroupID{0, 1}, nil)
 	if err != nil || len(headers) != 3 || headers[2].Group != g {
@@ -119,10 +119,10 @@ func TestBackupGoesOnWithoutGroup0(t *testing.T) {
 		past := []recordedState{c.writeAndExpect(g, "without group 0"), c.apply(g, put("k", "before the crash", 0))}
 		c.killAll()
 		for _, id := range stay { // this makes every group unverified
-			check(t, os.RemoveAll(filepath.Join(c.dir, fmt.Sprint(id), progress.PositionsFile)))
+			check(t, os.RemoveAll(filepath.Join(c.DirOf(id), progress.PositionsFile)))
 		}
 
-		each(stay, c.start)
+		c.Start(stay...)
 		past = append(past, c.writeAndExpect(g, "after a cold start"))
 		c.expectPartialArchive(stay[0], g)
 		c.wait(2 * contents.ShipInterval)
@@ -132,7 +132,7 @@ func TestBackupGoesOnWithoutGroup0(t *testing.T) {
 
 		c.recoverWithout(gone)
 		c.killAll()
-		each(stay, c.start)
+		c.Start(stay...)
 		past = append(past, c.writeAndExpect(g, "after the recovery"))
 		c.wait(4 * contents.ShipInterval)
 		c.timelines(1)
@@ -149,9 +149,7 @@ func TestRecoveryLeavesWhatItHasLostInTheBucket(t *testing.T) {
 	for _, coldStart := range []bool{false, true} {
 		simulate(t, 5, func(t *testing.T, c *cluster) {
 			g, stay, gone := c.twoOfFive(catalog.Backup{})
-			each(stay, func(a flotilla.NodeID) {
-				each(gone, func(b flotilla.NodeID) { c.net.Cut(c.addrs[a], c.addrs[b]) })
-			})
+			c.Partition(stay...)
 			for _, id := range gone {
 				ignoreHeartbeat(c.nodes[id]) // Or else they would stay out until the recovery.
 			}
@@ -161,7 +159,7 @@ func TestRecoveryLeavesWhatItHasLostInTheBucket(t *testing.T) {
 			each(gone, c.kill)
 			if coldStart {
 				c.killAll()
-				each(stay, c.start)
+				c.Start(stay...)
 			}
 
 			c.writeAndExpect(g, "beside a keyspace that the catalog lacks")
@@ -199,7 +197,7 @@ func TestBackupFollowsAGroupThatIsRecoveredBehindIt(t *testing.T) {
 			t.Fatalf("a backup that is not ahead begins a life: %v, %v", began, err)
 		}
 
-		each(gone, func(id flotilla.NodeID) { c.net.Cut(c.addrs[self], c.addrs[id]) })
+		each(gone, func(id flotilla.NodeID) { c.Cut(self, id) })
 		for range 20 {
 			_, err := c.nodes[gone[0]].Host.Group(1).Propose(ctx, command)
 			check(t, err)

@@ -1,6 +1,6 @@
 //go:build integration
 
-package backup
+package backup_test
 
 import (
 	"fmt"
@@ -235,7 +235,7 @@ func TestDeletionUploadsWhatAStaleLocationLacks(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 				c.configure(catalog.Backup{})
-				stale := filepath.Join(c.dir, "stale")
+				stale := filepath.Join(c.Dir, "stale")
 				if isEmpty {
 					check(t, os.CopyFS(stale, os.DirFS(c.source.URL)))
 				}

@@ -1,6 +1,6 @@
 //go:build integration
 
-package backup
+package backup_test
 
 import (
 	"cmp"
@@ -117,7 +117,7 @@ func (f *forged) ship(released bool, batches ...[]timedWrite) {
 // releases up to 0.6 do. With interrupted, it does not delete the packs.
 func (f *forged) sortPacks(packs []bucket.Object, released, interrupted bool) {
 	ctx := f.t.Context()
-	spool, err := os.CreateTemp(f.dir, "spool")
+	spool, err := os.CreateTemp(f.Dir, "spool")
 	check(f.t, err)
 	defer spool.Close()
 	b := &ship.Batch{Limit: ship.MaxSpoolBytes, Spool: spool}

@@ -1,6 +1,6 @@
 //go:build integration
 
-package backup
+package backup_test
 
 import (
 	"fmt"
@@ -34,7 +34,7 @@ func TestRekeyingLeavesNoGap(t *testing.T) {
 			key, err := agetest.NewIdentity()
 			check(t, err)
 			public, private = append(public, key.Recipient().String()), append(
-				private, filepath.Join(c.dir, fmt.Sprint("key", i)),
+				private, filepath.Join(c.Dir, fmt.Sprint("key", i)),
 			)
 			check(t, os.WriteFile(private[i], []byte(key.String()), 0o600))
 		}
@@ -134,7 +134,7 @@ func TestBackupResumesAfterACrashWheneverTheLogHasTheCommands(t *testing.T) {
 				g := c.createBackedUp("a")
 				c.setBucketUp(false)
 				c.killAll()
-				check(t, os.RemoveAll(filepath.Join(c.dir, "1", progress.PositionsFile)))
+				check(t, os.RemoveAll(filepath.Join(c.DirOf(1), progress.PositionsFile)))
 				c.startAll()
 				first := c.apply(g, put("k", "1", 0))
 				if setsAside {
@@ -164,7 +164,7 @@ func TestFirstPositionIsStoredBeforeTheNextPackOfABacklog(t *testing.T) {
 		var storedAtUpload []bool // for each pack, whether "new" had its position on disk
 		c.startWithS3(s3test.Fault(s3test.Unavailable).If(func(r *http.Request) bool {
 			if r.Method == http.MethodPut && strings.Contains(r.URL.Path, "/packs/") {
-				_, stored, _ := progress.ReadPositions(filepath.Join(c.dir, "1", progress.PositionsFile))
+				_, stored, _ := progress.ReadPositions(filepath.Join(c.DirOf(1), progress.PositionsFile))
 				found := slices.ContainsFunc(stored.Positions, func(p progress.Position) bool { return p.Name == "new" })
 				mu.Lock()
 				defer mu.Unlock()
@@ -207,8 +207,8 @@ func TestRestartKeepsTheLogForTheBackup(t *testing.T) {
 			if i == 12 {
 				c.kill(1)
 				// it is written only now and then
-				check(t, os.RemoveAll(filepath.Join(c.dir, "1", progress.PositionsFile)))
-				c.start(1)
+				check(t, os.RemoveAll(filepath.Join(c.DirOf(1), progress.PositionsFile)))
+				c.Start(1)
 				<-c.nodes[1].Host.Ready()
 			}
 			c.apply(g, put("k", strings.Repeat("v", 32<<10), 0))

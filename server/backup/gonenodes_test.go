@@ -1,6 +1,6 @@
 //go:build integration
 
-package backup
+package backup_test
 
 import (
 	"errors"
@@ -35,9 +35,11 @@ func (c *cluster) giveUpRunning() (flotilla.GroupID, *cluster) {
 	c.wait(2 * contents.ShipInterval)
 	lost := *c
 	lost.nodes = map[flotilla.NodeID]*ship.Shipper{2: c.nodes[2], 3: c.nodes[3]}
+	lost.Cluster = new(*c.Cluster)
+	lost.Nodes = lost.nodes
 	for id := range lost.nodes {
 		delete(c.nodes, id)
-		c.net.Cut(c.addrs[1], c.addrs[id])
+		c.Cut(1, id)
 	}
 	// Only the markers are to stop the lost nodes.
 	for _, s := range lost.nodes {
@@ -243,8 +245,8 @@ func TestCloneThatRunsBesideItsOriginalIsNotTheLatest(t *testing.T) {
 		c.killAll()
 		clone := newCluster(t, 1)
 		defer clone.killAll()
-		clone.ca, clone.source = c.ca, c.source
-		check(t, os.CopyFS(filepath.Join(clone.dir, "1"), sparse.DirFS(filepath.Join(c.dir, "1"))))
+		clone.CA, clone.source = c.CA, c.source
+		check(t, os.CopyFS(clone.DirOf(1), sparse.DirFS(c.DirOf(1))))
 
 		c.startAll()
 		c.writeAndExpect(g, "before the clone starts")

@@ -1,4 +1,4 @@
-package backup
+package backup_test
 
 import (
 	"context"
@@ -17,10 +17,12 @@ import (
 	"flotilla/internal/format/level"
 	"flotilla/internal/format/mvccwire"
 	testprobe "flotilla/internal/host/probe"
+	"flotilla/internal/node"
+	"flotilla/internal/testutil/noderig"
+	"flotilla/internal/testutil/poll"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/syncutil"
-	"flotilla/quictransport/pki"
-	"flotilla/quictransport/quictest"
+	"flotilla/server/backup"
 	"flotilla/server/backup/internal/contents"
 	"flotilla/server/backup/internal/progress"
 	"flotilla/server/backup/internal/records"
@@ -28,16 +30,7 @@ import (
 	"flotilla/server/backup/internal/timeline"
 )
 
-// startNode starts a complete node. The package that assembles one imports this package, so only
-// the external TestMain can supply it.
-var startNode NodeStarter
-
-// NodeStarter returns the shipper of a new node, and a function that kills the node.
-type NodeStarter func(context.Context, flotilla.Config) (_ *Shipper, kill func() error, _ error)
-
-// RunTests runs the tests on the nodes that start makes.
-func RunTests(m *testing.M, start NodeStarter) {
-	startNode = start
+func TestMain(m *testing.M) {
 	testenv.UseFastDir()
 	testenv.SaveCPU()
 	// The channel of the shared encoder must not belong to one test's bubble.
@@ -47,13 +40,11 @@ func RunTests(m *testing.M, start NodeStarter) {
 
 // cluster is some nodes on a simulated network, with real files. Its backup goes to a directory.
 type cluster struct {
-	t      *testing.T
-	net    *quictest.Network
-	ca     *pki.Authority
-	dir    string
-	addrs  map[flotilla.NodeID]string
+	*noderig.Cluster[*ship.Shipper]
+	t *testing.T
+	// nodes is the rig's map of running nodes.
 	nodes  map[flotilla.NodeID]*ship.Shipper
-	kills  map[flotilla.NodeID]func() error
+	kills  map[*ship.Shipper]func() error
 	source contents.Source
 	// change, if set, edits a node's configuration.
 	change func(*flotilla.Config)
@@ -69,22 +60,15 @@ type cluster struct {
 
 // newCluster returns one whose nodes are not started yet.
 func newCluster(t *testing.T, nodes int) *cluster {
-	ca, err := pki.CreateCA("test")
-	check(t, err)
-	c := &cluster{
-		t:     t,
-		net:   quictest.NewNetwork(time.Millisecond),
-		ca:    ca,
-		dir:   t.TempDir(),
-		addrs: map[flotilla.NodeID]string{},
-		nodes: map[flotilla.NodeID]*ship.Shipper{},
-		kills: map[flotilla.NodeID]func() error{},
-	}
-	t.Cleanup(c.net.Close)
-	c.source = contents.Source{URL: filepath.Join(c.dir, "bucket"), TempDir: c.dir}
-	for id := flotilla.NodeID(nodes); id > 0; id-- {
-		c.addrs[id] = fmt.Sprintf("127.0.10.%d:7400", id)
-	}
+	c := &cluster{t: t, kills: map[*ship.Shipper]func() error{}}
+	c.Cluster = noderig.New(noderig.Simulate(t, noderig.PeerDelay), noderig.Options[*ship.Shipper]{
+		Nodes:    nodes,
+		Start:    c.startNode,
+		Kill:     func(s *ship.Shipper) error { return c.kills[s]() },
+		Validity: 1000 * time.Hour,
+	})
+	c.nodes = c.Nodes
+	c.source = contents.Source{URL: filepath.Join(c.Dir, "bucket"), TempDir: c.Dir}
 	return c
 }
 
@@ -129,26 +113,14 @@ var check = testenv.Must
 
 func (c *cluster) wait(d time.Duration) { _ = syncutil.Sleep(c.t.Context(), d) }
 
-func (c *cluster) start(id flotilla.NodeID) {
-	c.t.Helper()
-	bundle, err := c.ca.IssueNode("test", id, []string{"127.0.0.1"}, 1000*time.Hour)
-	check(c.t, err)
-	credentials, err := bundle.Credentials()
-	check(c.t, err)
-	cfg := flotilla.Config{
-		Dir:             filepath.Join(c.dir, fmt.Sprint(id)),
-		NodeID:          id,
-		Cluster:         "test",
-		Listen:          c.addrs[id],
-		Conn:            c.net.Listen(c.t, c.addrs[id]),
-		InitialCluster:  c.addrs,
+func (c *cluster) startNode(id flotilla.NodeID) (*ship.Shipper, error) {
+	cfg := c.Config(id, flotilla.Config{
 		Groups:          1,
 		FoundingWait:    -1,
-		TLS:             pki.NewSource(credentials),
 		Heartbeat:       500 * time.Millisecond,
 		ElectionTimeout: 3 * time.Second,
-		Logger:          slog.New(slog.NewTextHandler(c.t.Output(), nil)).With("node", id),
-	}
+		Logger:          slog.New(slog.NewTextHandler(c.t.Output(), nil)),
+	})
 	if c.change != nil {
 		c.change(&cfg)
 	}
@@ -156,17 +128,21 @@ func (c *cluster) start(id flotilla.NodeID) {
 	if c.wallClock != nil {
 		c.probe.WallClock = c.wallClock(id)
 	}
-	s, kill, err := startNode(testprobe.With(c.t.Context(), c.probe), cfg)
-	check(c.t, err)
-	c.nodes[id], c.kills[id] = &s.jobs, kill
-	for _, token := range c.lastBeats {
-		s.jobs.Heartbeats.Remember(token)
+	n, err := node.Start(testprobe.With(c.t.Context(), c.probe), node.Config{Host: cfg})
+	if err != nil {
+		return nil, err
 	}
+	s := backup.Jobs(n.Shipper())
+	c.kills[s] = n.Kill
+	for _, token := range c.lastBeats {
+		s.Heartbeats.Remember(token)
+	}
+	return s, nil
 }
 
 func (c *cluster) startAll() {
-	for id := range c.addrs {
-		c.start(id)
+	for id := range c.Addrs {
+		c.Start(id)
 	}
 	for _, s := range c.nodes {
 		<-s.Host.Ready()
@@ -176,21 +152,16 @@ func (c *cluster) startAll() {
 	}
 }
 
-// kill is crash, except that the nodes which start later know the last beats. So they need not wait
+// kill is Kill, except that the nodes which start later know the last beats. So they need not wait
 // for the heartbeat to lapse.
 func (c *cluster) kill(id flotilla.NodeID) {
 	s := c.nodes[id]
-	c.crash(id)
+	c.Kill(id)
 	s.Heartbeats.Mu.Lock()
 	defer s.Heartbeats.Mu.Unlock()
 	if n := len(s.Heartbeats.Own); n > 0 {
 		c.lastBeats = append(c.lastBeats, s.Heartbeats.Own[max(n-2, 0):]...)
 	}
-}
-
-func (c *cluster) crash(id flotilla.NodeID) {
-	delete(c.nodes, id)
-	check(c.t, c.kills[id]())
 }
 
 func (c *cluster) killAll() {
@@ -212,18 +183,18 @@ func ignoreHeartbeat(s *ship.Shipper) {
 // retry tries the running nodes until try succeeds.
 func (c *cluster) retry(try func(context.Context, *ship.Shipper) error) {
 	c.t.Helper()
-	var err error
-	for began := time.Now(); time.Since(began) < 2*time.Minute; c.wait(100 * time.Millisecond) {
+	poll.Every(100*time.Millisecond).For(2*time.Minute).Must(c.t, func() error {
+		err := errors.New("no node runs")
 		for _, s := range c.nodes {
 			ctx, cancel := context.WithTimeout(c.t.Context(), 30*time.Second)
 			err = try(ctx, s)
 			cancel()
 			if err == nil {
-				return
+				break
 			}
 		}
-	}
-	c.t.Fatal(err)
+		return err
+	})
 }
 
 func (c *cluster) create(name string) (id flotilla.GroupID) {

@@ -1,6 +1,6 @@
 //go:build integration
 
-package backup
+package backup_test
 
 import (
 	"context"
@@ -118,7 +118,7 @@ func TestNewKeyIsEnough(t *testing.T) {
 		for _, value := range []string{"for the old key", "for the new key"} {
 			key, err := agetest.NewIdentity()
 			check(t, err)
-			c.source.IdentityFiles = []string{filepath.Join(c.dir, "key")}
+			c.source.IdentityFiles = []string{filepath.Join(c.Dir, "key")}
 			check(t, os.WriteFile(c.source.IdentityFiles[0], []byte(key.String()), 0o600))
 			c.configure(catalog.Backup{Recipients: []string{key.Recipient().String()}})
 			last = c.apply(g, put("k", value, 0))

@@ -1,4 +1,4 @@
-package backup
+package backup_test
 
 import (
 	"fmt"
@@ -23,11 +23,11 @@ import (
 // cloneDisks returns a cluster on copies of the nodes' disks, which has a network of its own and
 // the same backup. The caller starts and kills it.
 func (c *cluster) cloneDisks(ids ...flotilla.NodeID) *cluster {
-	clone := newCluster(c.t, len(c.addrs))
-	clone.ca, clone.source = c.ca, c.source
+	clone := newCluster(c.t, len(c.Addrs))
+	clone.CA, clone.source = c.CA, c.source
 	synctest.Wait() // No node writes until the clock goes on.
 	for _, id := range ids {
-		check(c.t, os.CopyFS(filepath.Join(clone.dir, id.String()), sparse.DirFS(filepath.Join(c.dir, id.String()))))
+		check(c.t, os.CopyFS(clone.DirOf(id), sparse.DirFS(c.DirOf(id))))
 	}
 	return clone
 }
@@ -68,7 +68,7 @@ func (c *cluster) expectFailing() {
 // stop shuts the shipper of a node down cleanly, and then ends the node.
 func (c *cluster) stop(id flotilla.NodeID) {
 	c.nodes[id].Close()
-	c.crash(id)
+	c.Kill(id)
 }
 
 func TestCloneStaysOutOfTheBackup(t *testing.T) {
@@ -92,9 +92,9 @@ func TestCloneStaysOutOfTheBackup(t *testing.T) {
 			}
 		})
 		c.keepsBucket("a clone that restarts after the end of its original", func() {
-			c.crash(1)
+			c.Kill(1)
 			c.wait(2 * contents.HeartbeatLapse)
-			clone.crash(1)
+			clone.Kill(1)
 			clone.startAll()
 			c.wait(2 * contents.HeartbeatLapse)
 			clone.expectFailing()
@@ -158,7 +158,7 @@ func TestStalledBeatsDoNotStopTheBackup(t *testing.T) {
 			stalled = append(stalled, beat)
 			c.wait(contents.HeartbeatInterval + contents.HeartbeatPoll)
 		}
-		c.crash(1)
+		c.Kill(1)
 		c.startAll()
 		for _, beat := range stalled {
 			c.wait(3 * contents.HeartbeatPoll)

@@ -1,6 +1,6 @@
 //go:build integration
 
-package backup
+package backup_test
 
 import (
 	"context"
@@ -58,7 +58,7 @@ func TestAReaderSeesWhetherATimelineHasAWriter(t *testing.T) {
 		c.wait(2 * contents.HeartbeatPoll)
 		expect("after the backup has stopped", false, false, 0)
 		c.configure(catalog.Backup{})
-		c.crash(1)
+		c.Kill(1)
 		expect("after a crash", false, false, contents.HeartbeatLapse)
 	})
 }
@@ -73,8 +73,8 @@ func TestCloneThatHasMovedAwayLeavesNoNoteLater(t *testing.T) {
 		check(t, clone.nodes[1].Configurer.Configure(t.Context(), catalog.Backup{To: t.TempDir()}))
 		c.wait(2 * contents.HeartbeatLapse)
 
-		c.crash(1)
-		clone.crash(1)
+		c.Kill(1)
+		clone.Kill(1)
 		clone.startAll()
 		c.wait(5 * time.Minute)
 		if warning, err := c.reader().Moved(t.Context()); warning != "" || err != nil {
@@ -91,7 +91,7 @@ func TestExcludedCloneLeadsToNoPurge(t *testing.T) {
 		defer clone.killAll()
 		clone.startAll()
 		c.wait(2 * contents.HeartbeatLapse)
-		c.crash(1)
+		c.Kill(1)
 		c.wait(2 * contents.HeartbeatLapse)
 		if beat, err := clone.nodes[1].Comparer.HandleShowHeartbeat(t.Context(), ops.BackupLocation{}); !beat.IsExcluded {
 			t.Errorf("the clone says %+v of the heartbeat: %v", beat, err)
@@ -99,7 +99,7 @@ func TestExcludedCloneLeadsToNoPurge(t *testing.T) {
 
 		check(t, clone.nodes[1].Configurer.Configure(t.Context(), catalog.Backup{To: t.TempDir()}))
 		c.wait(2 * contents.HeartbeatLapse)
-		clone.crash(1)
+		clone.Kill(1)
 		clone.startAll()
 		left, err := clone.nodes[1].Former.HandleShowLeftTimelines(t.Context(), ops.None{})
 		if len(left.Timelines) > 0 || left.KnowsAllLocations || err != nil {
@@ -143,7 +143,7 @@ func TestAdmittedCloneComparesTheFolder(t *testing.T) {
 		c.wait(2 * contents.HeartbeatInterval)
 		lab := clone.apply(g, put("k", "lab", 0))
 
-		c.crash(1)
+		c.Kill(1)
 		check(t, s.Configurer.Configure(t.Context(), catalog.Backup{To: c.source.URL}))
 		c.wait(4 * contents.ShipInterval)
 		timelines := c.timelines(2)
@@ -175,7 +175,7 @@ func TestRecoveredCloneStaysOutOfTheBackup(t *testing.T) {
 		defer clone.killAll()
 		c.writeAndExpect(g, "real")
 		c.keepsBucket("a rehearsal", func() {
-			clone.start(1)
+			clone.Start(1)
 			clone.recoverWithout([]flotilla.NodeID{2, 3})
 			// The backup is ahead of the clone, which therefore begins a timeline.
 			if newTimeline, err := clone.nodes[1].Recovery.PrepareRecovery(t.Context(), ops.BackupLocation{}, g, 1); !newTimeline || err != nil {
@@ -202,7 +202,7 @@ func TestMinorityDoesNotKeepTheMajorityOut(t *testing.T) {
 		minority := c.nodes[cut]
 		delete(c.nodes, cut)
 		for id := range c.nodes {
-			c.net.Cut(c.addrs[cut], c.addrs[id])
+			c.Cut(cut, id)
 		}
 		c.writeAndExpect(g, "without the former leader")
 		c.wait(2 * contents.HeartbeatLapse)
@@ -213,11 +213,11 @@ func TestMinorityDoesNotKeepTheMajorityOut(t *testing.T) {
 
 		// The minority returns, and no process is left that it has seen beat.
 		others := slices.Sorted(maps.Keys(c.nodes))
-		c.crash(others[0])
-		c.crash(others[1])
-		c.net.Heal()
+		c.Kill(others[0])
+		c.Kill(others[1])
+		c.Net.Heal()
 		c.nodes[cut] = minority
-		c.start(others[0])
+		c.Start(others[0])
 		c.retry(func(ctx context.Context, s *ship.Shipper) error {
 			return s.Host.Group(wire.MetadataGroup).TransferLeader(ctx, cut)
 		})
@@ -234,14 +234,14 @@ func TestRestartsDoNotDelayTheBackup(t *testing.T) {
 	}{
 		"one node":          {1, (*cluster).stop},
 		"three nodes":       {3, (*cluster).stop},
-		"three are crashed": {3, (*cluster).crash},
+		"three are crashed": {3, func(c *cluster, id flotilla.NodeID) { c.Kill(id) }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulateRunning(t, tc.nodes, func(t *testing.T, c *cluster) {
 				g := c.createBackedUp("a")
-				for _, id := range slices.Sorted(maps.Keys(c.addrs)) {
+				for _, id := range slices.Sorted(maps.Keys(c.Addrs)) {
 					tc.end(c, id)
-					c.start(id)
+					c.Start(id)
 					c.writeAndExpect(g, id.String())
 					for _, s := range c.nodes {
 						check(t, s.Heartbeats.CheckHeartbeat(t.Context(), c.openTarget()))
@@ -255,7 +255,7 @@ func TestRestartsDoNotDelayTheBackup(t *testing.T) {
 func TestBackupGoesOnAfterACrashOfAllNodes(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")
-		c.crash(1)
+		c.Kill(1)
 		c.startAll()
 		state := c.apply(g, put("k", "v", 0))
 		for began := time.Now(); time.Since(began) < contents.HeartbeatLapse+time.Second; c.wait(time.Second) {
@@ -272,7 +272,7 @@ func TestHeartbeatDoesNotLapseDuringAnOutage(t *testing.T) {
 		clone := c.cloneDisks(1)
 		defer clone.killAll()
 		c.keepsBucket("a clone", func() {
-			clone.start(1)
+			clone.Start(1)
 			c.wait(contents.HeartbeatPoll / 2)
 			c.setBucketUp(false)
 			clone.apply(g, put("k", "lab", 0))
@@ -343,15 +343,15 @@ func TestNodesAndAWaitingCloneFollowAChangeOfKey(t *testing.T) {
 func TestStalledBeatsDoNotExcludeANodeThatMissedThem(t *testing.T) {
 	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
 		c.createBackedUp("a")
-		c.crash(3)
+		c.Kill(3)
 		var stalled []contents.StoredBeat
 		for range 4 {
 			c.wait(contents.HeartbeatInterval + contents.HeartbeatPoll)
 			beat, _ := c.presentBeat()
 			stalled = append(stalled, beat)
 		}
-		c.crash(1)
-		c.crash(2)
+		c.Kill(1)
+		c.Kill(2)
 		c.startAll()
 		for _, beat := range stalled {
 			check(t, timeline.HeartbeatKeysOf(c.openTarget()).Put(t.Context(), beat))

@@ -1,6 +1,6 @@
 //go:build integration
 
-package backup
+package backup_test
 
 import (
 	"bytes"
@@ -75,7 +75,7 @@ func (c *cluster) importFollower(name string, revision int64) flotilla.GroupID {
 	c.t.Helper()
 	l := linkwire.Link{
 		State:     linkwire.Following,
-		Endpoints: []string{"http://source.invalid"}, Credentials: c.dir + "/absent",
+		Endpoints: []string{"http://source.invalid"}, Credentials: c.Dir + "/absent",
 	}
 	var saved bytes.Buffer
 	check(

@@ -1,6 +1,6 @@
 //go:build integration
 
-package backup
+package backup_test
 
 import (
 	"errors"
@@ -21,7 +21,7 @@ func TestSnapshotRaisesTheMachineVersionOfAnOlderCatalog(t *testing.T) {
 		early := c.files("groups/0/*")
 		c.kill(1)
 		c.change = func(cfg *flotilla.Config) { cfg.MachineVersion = 2 }
-		c.start(1)
+		c.Start(1)
 		s := c.nodes[1]
 		check(t, s.Host.WaitReady(ctx))
 		check(t, s.Host.Admin().FinalizeUpgrade(ctx))
@@ -57,7 +57,7 @@ func TestRestoreRefusesALaterSnapshotOfANewerMachineVersion(t *testing.T) {
 		planned := c.files("groups/1/*")
 		c.kill(1)
 		c.change = func(cfg *flotilla.Config) { cfg.MachineVersion = 2 }
-		c.start(1)
+		c.Start(1)
 		check(t, c.nodes[1].Host.WaitReady(ctx))
 		check(t, c.nodes[1].Host.Admin().FinalizeUpgrade(ctx))
 		c.saveAgain()

@@ -1,6 +1,6 @@
 //go:build integration
 
-package backup
+package backup_test
 
 import (
 	"os"
@@ -72,7 +72,7 @@ func TestRevertedCatalogBeginsANewTimeline(t *testing.T) {
 		c.configure(catalog.Backup{})
 		c.killAll()
 		image := t.TempDir()
-		check(t, os.CopyFS(image, sparse.DirFS(c.dir)))
+		check(t, os.CopyFS(image, sparse.DirFS(c.Dir)))
 		c.startAll()
 		for i := range int64(10) {
 			c.configure(catalog.Backup{KeepSeconds: 3600 + i})

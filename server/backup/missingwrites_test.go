@@ -1,6 +1,6 @@
 //go:build integration
 
-package backup
+package backup_test
 
 import (
 	"context"
@@ -62,7 +62,7 @@ func (c *cluster) callMissingWrites(q timeline.MissingWritesCall) (list []ops.Mi
 func (c *cluster) image() string {
 	c.killAll()
 	dir := c.t.TempDir()
-	check(c.t, os.CopyFS(dir, sparse.DirFS(c.dir)))
+	check(c.t, os.CopyFS(dir, sparse.DirFS(c.Dir)))
 	c.startAll()
 	return dir
 }

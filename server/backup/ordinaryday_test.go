@@ -1,6 +1,6 @@
 //go:build integration
 
-package backup
+package backup_test
 
 import (
 	"fmt"
@@ -39,8 +39,8 @@ func TestADayOfMovesAndRestoresSetsNothingAside(t *testing.T) {
 		c.killAll() // a day with the nodes' timers would take long
 		c.wait(25 * time.Hour)
 		// The downtime counts only if the nodes have forgotten their former clocks.
-		for node := range c.addrs {
-			c.remove(filepath.Join(c.dir, node.String(), clocks.File))
+		for node := range c.Addrs {
+			c.remove(filepath.Join(c.DirOf(node), clocks.File))
 		}
 		c.startAll()
 		c.wait(90 * time.Second)
@@ -49,8 +49,8 @@ func TestADayOfMovesAndRestoresSetsNothingAside(t *testing.T) {
 			t.Errorf("the replaced keyspaces have not expired: %v", view.Keyspaces())
 		}
 
-		for node := range c.addrs {
-			if folders, err := aside.List(filepath.Join(c.dir, node.String())); err != nil || len(folders) > 0 {
+		for node := range c.Addrs {
+			if folders, err := aside.List(c.DirOf(node)); err != nil || len(folders) > 0 {
 				t.Errorf("node %d has set aside %v: %v", node, folders, err)
 			}
 		}

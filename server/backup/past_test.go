@@ -1,6 +1,6 @@
 //go:build integration
 
-package backup
+package backup_test
 
 import (
 	"fmt"
@@ -81,7 +81,7 @@ func TestKeyspacesOfALostClusterAreKnownUntilTheRetentionHasPassed(t *testing.T)
 			c.killAll()
 			c.replaceDisks("")
 			if otherID {
-				c.ca = newCluster(t, 1).ca
+				c.CA = newCluster(t, 1).CA
 			}
 
 			c.startAll()

@@ -1,4 +1,4 @@
-package backup
+package backup_test
 
 import (
 	"bytes"
@@ -91,7 +91,7 @@ func TestEncryptedBackupNeedsItsKey(t *testing.T) {
 			t.Errorf("without a key: %v", err)
 		}
 
-		file := filepath.Join(c.dir, "key")
+		file := filepath.Join(c.Dir, "key")
 		c.source.IdentityFiles = []string{file}
 		check(t, os.WriteFile(file, []byte(wrong.String()), 0o600))
 		if _, err := c.restored("a", contents.Moment{}); !errors.Is(err, contents.ErrKey) {

@@ -1,6 +1,6 @@
 //go:build integration
 
-package backup
+package backup_test
 
 import (
 	"errors"
@@ -66,7 +66,7 @@ func TestInventoryHidesNoWrongClock(t *testing.T) {
 				// The first base must leave its pack, because every reader sees the packs.
 				packs, err := contents.ListPacks(t.Context(), f.target.Bucket, f.target.TimelineID)
 				check(t, err)
-				_, err = (&ship.Batch{Limit: 1 << 20}).Sort(t.Context(), f.target, f.dir, packs)
+				_, err = (&ship.Batch{Limit: 1 << 20}).Sort(t.Context(), f.target, f.Dir, packs)
 				check(t, err)
 				f.wait(3 * time.Hour)
 				f.ship(false, append(tc.before, tc.after)...)

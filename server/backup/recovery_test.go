@@ -1,6 +1,6 @@
 //go:build integration
 
-package backup
+package backup_test
 
 import (
 	"bytes"
@@ -148,7 +148,7 @@ func (x *lostCluster) sortThrough(b *faultyBucket) error {
 	packs, err := contents.ListPacks(x.t.Context(), r.Bucket, r.TimelineID)
 	check(x.t, err)
 	to := &local.Target{Bucket: b, TimelineID: r.TimelineID, Settings: catalog.Backup{KeepSeconds: 3600}}
-	_, err = (&ship.Batch{Limit: 1 << 20, Log: func(string, ...any) {}}).Sort(x.t.Context(), to, x.dir, packs)
+	_, err = (&ship.Batch{Limit: 1 << 20, Log: func(string, ...any) {}}).Sort(x.t.Context(), to, x.Dir, packs)
 	return err
 }
 
@@ -331,7 +331,7 @@ func (x *lostCluster) tooLittleSpaceIsRefused() {
 		x.t.Errorf("verify lets one file grow through all bases: %v", files)
 	}
 
-	r.TempDir = filepath.Join(x.dir, "absent")
+	r.TempDir = filepath.Join(x.Dir, "absent")
 	err = r.Verify(x.t.Context(), "", nil, func(v contents.Verdict) { x.t.Errorf("%+v", v) })
 	if !errors.Is(err, contents.ErrScratch) {
 		x.t.Errorf("without scratch space: %v", err)

@@ -1,6 +1,6 @@
 //go:build integration
 
-package backup
+package backup_test
 
 import (
 	"sync"
@@ -8,15 +8,14 @@ import (
 	"time"
 
 	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/testutil/noderig"
 	"flotilla/internal/testutil/testenv"
-	"flotilla/quictransport/quictest"
 )
 
 // This test is here because this package has whole nodes on a simulated clock.
 func TestKeepAlivesDoNotQueueForADistantLeader(t *testing.T) {
 	simulate(t, 3, func(t *testing.T, c *cluster) {
-		c.net = quictest.NewNetwork(50 * time.Millisecond)
-		t.Cleanup(c.net.Close)
+		c.Net = noderig.Simulate(t, 50*time.Millisecond)
 		c.startAll()
 		g := c.create("a")
 		c.apply(g, mvccwire.Request(mvccwire.OpLeaseGrant, mvccwire.AppendInt(mvccwire.AppendInt(nil, 1, 60), 2, 7)))

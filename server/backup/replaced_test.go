@@ -1,6 +1,6 @@
 //go:build integration
 
-package backup
+package backup_test
 
 import (
 	"bytes"
@@ -78,7 +78,7 @@ func TestNodeThatMissesARestoreAcknowledgesNoWrite(t *testing.T) {
 		c.lead(0, 1)
 		c.lead(old, 3)
 		c.wait(time.Second)
-		c.net.Cut(c.addrs[1], c.addrs[3]) // the route to the keyspace's leader is through node 2
+		c.Cut(1, 3) // the route to the keyspace's leader is through node 2
 		made := c.replace(s, "a", old)
 		notes := strings.Join(made.Notes, "\n")
 		if !strings.Contains(notes, "node 3: a node that runs and is cut off answers only serializable reads") {
@@ -126,7 +126,7 @@ func TestReplacedKeyspaceGoesAfterADay(t *testing.T) {
 		c.killAll() // a day with a node's timers would take long
 		c.wait(24*time.Hour - 2*time.Minute)
 		// The downtime counts only if the node has forgotten its former clock.
-		c.remove(filepath.Join(c.dir, "1", clocks.File))
+		c.remove(filepath.Join(c.DirOf(1), clocks.File))
 		c.startAll()
 		c.wait(90 * time.Second)
 		if contents.IsDeleted(c.nodes[1].Host.View(), old) {
@@ -153,12 +153,7 @@ func TestWritesOfAMajorityThatMissesARestoreAreKept(t *testing.T) {
 		near, far := entry.Voters[0], entry.Voters[1:]
 		c.lead(0, near)
 		c.lead(old, far[0])
-		for id, addr := range c.addrs {
-			if !slices.Contains(far, id) {
-				c.net.Cut(addr, c.addrs[far[0]])
-				c.net.Cut(addr, c.addrs[far[1]])
-			}
-		}
+		c.Partition(far[0], far[1])
 
 		c.wait(40 * time.Second)
 		notes := strings.Join(c.replace(c.nodes[near], "a", old).Notes, "\n")
@@ -168,7 +163,7 @@ func TestWritesOfAMajorityThatMissesARestoreAreKept(t *testing.T) {
 
 		check(t, c.write(c.nodes[far[0]], old, put("k", "later", 0)))
 		c.killAll()
-		c.net.Heal()
+		c.Net.Heal()
 		c.wait(25 * time.Hour)
 		c.startAll()
 		c.wait(90 * time.Second)

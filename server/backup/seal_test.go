@@ -1,6 +1,6 @@
 //go:build integration
 
-package backup
+package backup_test
 
 import (
 	"bytes"
@@ -152,7 +152,7 @@ func TestStartOfAnyNodeHasABrokenSealRenewed(t *testing.T) {
 		}
 		c.kill(other)
 		c.breakSeal()
-		c.start(other)
+		c.Start(other)
 		c.wait(ship.SealCheckDelay + 3*contents.ShipInterval)
 		c.expectSameEnd(true)
 	})

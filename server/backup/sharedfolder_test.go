@@ -1,6 +1,6 @@
 //go:build integration
 
-package backup
+package backup_test
 
 import (
 	"context"
@@ -26,13 +26,13 @@ import (
 func (c *cluster) rehearseRecovery(g flotilla.GroupID, reachesBackup bool) {
 	c.t.Helper()
 	c.killAll()
-	clone := newCluster(c.t, len(c.addrs))
+	clone := newCluster(c.t, len(c.Addrs))
 	defer clone.killAll()
-	clone.ca = c.ca
-	check(c.t, os.CopyFS(filepath.Join(clone.dir, "1"), sparse.DirFS(filepath.Join(c.dir, "1"))))
+	clone.CA = c.CA
+	check(c.t, os.CopyFS(clone.DirOf(1), sparse.DirFS(c.DirOf(1))))
 
 	c.setBucketUp(reachesBackup)
-	clone.start(1)
+	clone.Start(1)
 	clone.recoverWithout([]flotilla.NodeID{2, 3})
 	err := recoverInPlace(c.t.Context(), groupsAt(clone.nodes[1].Host), g)
 	check(c.t, err)
@@ -78,7 +78,7 @@ func TestBackupGoesOnAfterARehearsedRecovery(t *testing.T) {
 // node, which the caller must kill.
 func (c *cluster) restoreCluster(at time.Time) *cluster {
 	c.t.Helper()
-	path := filepath.Join(c.dir, "all.snap")
+	path := filepath.Join(c.Dir, "all.snap")
 	all, err := c.reader().Saved(c.t.Context(), at)
 	check(c.t, err)
 	defer all.Close()
@@ -86,7 +86,7 @@ func (c *cluster) restoreCluster(at time.Time) *cluster {
 	check(c.t, err)
 
 	restored := newCluster(c.t, 1)
-	restored.ca = c.ca
+	restored.CA = c.CA
 	restored.change = func(cfg *flotilla.Config) {
 		_, err := flotilla.Restore(c.t.Context(), flotilla.RestoreConfig{
 			Archive: path,

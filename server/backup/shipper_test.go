@@ -1,4 +1,4 @@
-package backup
+package backup_test
 
 import (
 	"context"
@@ -57,7 +57,7 @@ func TestEveryMomentCanBeRestored(t *testing.T) {
 					c.setBucketUp(r.IntN(3) > 0)
 				case 1, 2:
 					if down != 0 {
-						c.start(down)
+						c.Start(down)
 						down = 0
 					} else {
 						down = c.leader(g).Host.NodeID()
@@ -94,7 +94,7 @@ func TestLateReplicaShipsTheRealTimes(t *testing.T) {
 		c.setBucketUp(false)
 		first := c.apply(g, put("k", "1", 0))
 		c.apply(g, put("k", "2", 0))
-		c.start(late)
+		c.Start(late)
 		c.retry(func(ctx context.Context, _ *ship.Shipper) error {
 			if s := c.leader(g); s != c.nodes[late] {
 				return errors.Join(s.Host.Admin().TransferLeader(ctx, g, late), errors.New("another node leads"))

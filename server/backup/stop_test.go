@@ -1,4 +1,4 @@
-package backup
+package backup_test
 
 import (
 	"os"
@@ -20,7 +20,7 @@ import (
 )
 
 // putUnheard has a follower acknowledge a put, and returns its revision. The leader has not
-// committed the put by then, and hears nothing from its followers until c.net is healed.
+// committed the put by then, and hears nothing from its followers until c.Net is healed.
 func (c *cluster) putUnheard(leader *ship.Shipper, g flotilla.GroupID) (revision int64) {
 	c.t.Helper()
 	self := leader.Host.NodeID()
@@ -33,9 +33,9 @@ func (c *cluster) putUnheard(leader *ship.Shipper, g flotilla.GroupID) (revision
 		for logEnd() == before && c.t.Context().Err() == nil {
 			c.wait(100 * time.Microsecond)
 		}
-		for id, addr := range c.addrs {
+		for id, addr := range c.Addrs {
 			if id != self {
-				c.net.CutOneWay(addr, c.addrs[self])
+				c.Net.CutOneWay(addr, c.Addrs[self])
 			}
 		}
 	}()
@@ -73,7 +73,7 @@ func TestBackupKnowsOfAWriteThatOnlyAFollowerHasCommitted(t *testing.T) {
 			t.Errorf("the status says that the backup is %v s behind", behind)
 		}
 
-		time.AfterFunc(50*time.Millisecond, c.net.Heal)
+		time.AfterFunc(50*time.Millisecond, c.Net.Heal)
 		check(t, leader.Configurer.Configure(t.Context(), catalog.Backup{}))
 		if got, err := c.restored("a", contents.Moment{}); err != nil || got.revision != revision {
 			t.Errorf("the ended backup has revision %d, want %d: %v", got.revision, revision, err)

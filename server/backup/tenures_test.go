@@ -1,6 +1,6 @@
 //go:build integration
 
-package backup
+package backup_test
 
 import (
 	"errors"
@@ -106,7 +106,7 @@ func TestStatusSaysHowToKeepAKeyspaceWhoseDeletionWaits(t *testing.T) {
 		keptAs := fmt.Sprint("a-deleted-", g)
 		c.delete("a")
 		c.killAll()
-		c.start(1)
+		c.Start(1)
 		c.wait(30 * time.Second)
 		expectAdvice("unless you run `flotilla keyspace set-aside " + keptAs + "`")
 

@@ -1,6 +1,6 @@
 //go:build integration
 
-package backup
+package backup_test
 
 import (
 	"bytes"
@@ -29,8 +29,8 @@ import (
 
 // replaceDisks gives the stopped nodes the directories below image, or empty ones without it.
 func (c *cluster) replaceDisks(image string) {
-	for id := range c.addrs {
-		dir := filepath.Join(c.dir, fmt.Sprint(id))
+	for id := range c.Addrs {
+		dir := c.DirOf(id)
 		check(c.t, os.RemoveAll(dir))
 		if image != "" {
 			check(c.t, os.CopyFS(dir, sparse.DirFS(filepath.Join(image, fmt.Sprint(id)))))
@@ -100,7 +100,7 @@ func TestRevertedClusterBeginsANewTimeline(t *testing.T) {
 				return m
 			}
 			c.killAll()
-			check(t, os.CopyFS(image, sparse.DirFS(c.dir)))
+			check(t, os.CopyFS(image, sparse.DirFS(c.Dir)))
 			c.startAll()
 			lost := write("lost", x.lost)
 			c.wait(2 * contents.ShipInterval)

@@ -39,7 +39,7 @@ type Options[N any] struct {
 	// Start starts a node, usually with the result of Cluster.Config. It need not wait until the
 	// node is ready.
 	Start func(flotilla.NodeID) (N, error)
-	// Kill stops a node as a crash would.
+	// Kill stops a node as a crash would. A test that only calls Cluster.Config needs neither.
 	Kill func(N) error
 
 	// Name is the cluster's name. The default is "test".
@@ -143,7 +143,7 @@ func (c *Cluster[N]) AddrsOf(ids ...flotilla.NodeID) (addrs []string) {
 
 // DirOf returns a node's data directory.
 func (c *Cluster[N]) DirOf(id flotilla.NodeID) string {
-	return filepath.Join(c.Dir, fmt.Sprint("node-", id))
+	return filepath.Join(c.Dir, id.String())
 }
 
 // Credentials returns a new certificate for a node.

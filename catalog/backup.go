@@ -154,7 +154,7 @@ func validBackup(s *View) error {
 			return fmt.Errorf("group %d has a backup, but is not group 0 of an upgraded cluster", g.ID)
 		}
 		if len(g.FormerBackups) > 0 && (g.ID != wire.MetadataGroup || s.Level() < level.Version08) {
-			return fmt.Errorf("group %d has former places of the backup, but is not group 0 at level 8", g.ID)
+			return fmt.Errorf("group %d has former backup locations, but is not group 0 at level 8", g.ID)
 		}
 	}
 	return nil

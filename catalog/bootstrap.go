@@ -191,14 +191,14 @@ func validGroup(g *Group) error {
 	// Every member is either an initial member or is listed in Since.
 	for _, n := range g.Members.Members() {
 		if g.SinceOf(n) == 0 && !g.Origin.Contains(n) {
-			return fmt.Errorf("group %d: nobody knows since when node %d is a member", g.ID, n)
+			return fmt.Errorf("group %d: the time at which node %d became a member is missing", g.ID, n)
 		}
 	}
 
 	// Lost has the members whose replica is lost.
 	for i, n := range g.Lost {
 		if (i > 0 && n <= g.Lost[i-1]) || !g.Members.Contains(n) {
-			return fmt.Errorf("group %d: node %d is lost and no member", g.ID, n)
+			return fmt.Errorf("group %d: node %d is marked as lost, but is not a member", g.ID, n)
 		}
 	}
 	return nil
@@ -267,7 +267,7 @@ func validWanted(g *Group) error {
 			g.ID, g.Kind, len(g.Voters), len(g.Learners))
 	}
 	if g.Leader != wire.NoNode && !slices.Contains(g.Voters, g.Leader) {
-		return fmt.Errorf("group %d: node %d is to lead and no voter", g.ID, g.Leader)
+		return fmt.Errorf("group %d: node %d is the preferred leader, but is not a voter", g.ID, g.Leader)
 	}
 
 	for _, list := range [][]wire.NodeID{g.Voters, g.Learners} {
@@ -297,7 +297,7 @@ func validRouting(s *View) error {
 	for shard, g := range s.Routing.Shards {
 		i, found := s.searchGroup(g)
 		if !found || g == wire.MetadataGroup || s.Groups[i].Deleted || s.Groups[i].Name != "" {
-			return fmt.Errorf("routing: shard %d goes to group %d, which is no data group", shard, g)
+			return fmt.Errorf("routing: shard %d goes to group %d, which is not a data group", shard, g)
 		}
 	}
 	return nil

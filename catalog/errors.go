@@ -21,7 +21,7 @@ var (
 	ErrUnborn = errors.New("data directory does not belong to a cluster yet: bootstrap or join first")
 	// ErrNotAdmitted says that a joining node has received a catalog which does not list it with
 	// its present data directory. The node must ask to join again.
-	ErrNotAdmitted = errors.New("the cluster's state does not know this data directory: join again")
+	ErrNotAdmitted = errors.New("this data directory is not registered in the cluster: join again")
 	// ErrFenced says that the catalog is halted, because an earlier commit has failed and may or
 	// may not be on disk. A restart of the node finds out which. Despite its name, the error has
 	// nothing to do with the epoch fence.

@@ -146,7 +146,7 @@ func (t pagedTable) load(tx *bbolt.Tx, seal []byte) (pages RevokedNames, sum uin
 		size += len(v)
 		// No valid catalog is this large or has so long a name, so the file is damaged.
 		if size > MaxState || len(k) > maxName {
-			return nil, 0, &CorruptionError{Key: t.sealKey, Reason: "it holds more records than there are"}
+			return nil, 0, &CorruptionError{Key: t.sealKey, Reason: "it holds more records than expected"}
 		}
 		body, err := unframe(string(k), v)
 		if err != nil {
@@ -163,7 +163,7 @@ func (t pagedTable) load(tx *bbolt.Tx, seal []byte) (pages RevokedNames, sum uin
 	}
 
 	if !bytes.Equal(seal, tableSeal(len(pages), sum)) {
-		return nil, 0, &CorruptionError{Key: t.sealKey, Reason: "the records are not those that were written together"}
+		return nil, 0, &CorruptionError{Key: t.sealKey, Reason: "its records come from different commits"}
 	}
 	return pages, sum, nil
 }

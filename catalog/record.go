@@ -114,7 +114,7 @@ func loadRecords(tx *bbolt.Tx) (records, error) {
 	for k, v := c.First(); k != nil; k, v = c.Next() {
 		key := string(k)
 		if len(all) > maxRecords || len(key) > maxText {
-			return nil, &CorruptionError{Reason: "it holds more records than there are"}
+			return nil, &CorruptionError{Reason: "it holds more records than expected"}
 		}
 		body, err := unframe(key, v)
 		if err != nil {
@@ -133,7 +133,7 @@ func loadRecords(tx *bbolt.Tx) (records, error) {
 			Key:    keySeal,
 			Want:   crc32.Checksum(seal, castagnoli),
 			Got:    crc32.Checksum(want, castagnoli),
-			Reason: "the records are not those that were written together",
+			Reason: "its records come from different commits",
 		}
 	}
 	return all, nil

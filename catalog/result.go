@@ -54,7 +54,7 @@ func (o Outcome) String() string {
 		Done:              "done",
 		Unchanged:         "unchanged",
 		RefusedGeneration: "refused: another data directory holds this node's identity",
-		RefusedUnknown:    "refused: no such node or group, or not any more",
+		RefusedUnknown:    "refused: the node or group does not exist, or no longer exists",
 		RefusedRemoved:    "refused: the node was removed from the cluster",
 		RefusedVersion:    "refused: a concurrent change came first",
 		RefusedTerm:       "refused: proposed in another term",

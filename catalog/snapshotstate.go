@@ -47,7 +47,7 @@ func (s *View) WriteState(w io.Writer) (int64, error) {
 		b = wire.AppendBytes(wire.AppendString(b, key), shared.appendRecord(nil, key))
 	}
 	if len(b) > MaxState {
-		return 0, fmt.Errorf("the state of group 0 has %d bytes, a snapshot of it %d at most", len(b), MaxState)
+		return 0, fmt.Errorf("the state of group 0 is %d bytes, but the limit for its snapshot is %d", len(b), MaxState)
 	}
 	n, err := w.Write(b)
 	return int64(n), err
@@ -191,7 +191,7 @@ func (s *View) withSharedRecords(at wire.Index, shared records) (View, error) {
 // be lower.
 func (s *View) checkNewerThan(was *View) error {
 	if s.Settings != was.Settings {
-		return fmt.Errorf("it is another cluster's: %d groups of %d replicas instead of %d of %d",
+		return fmt.Errorf("it belongs to another cluster: %d groups of %d replicas instead of %d of %d",
 			s.Settings.Groups, s.Settings.Replication, was.Settings.Groups, was.Settings.Replication)
 	}
 	if s.Applied <= was.Applied || s.Epoch < was.Epoch || s.EpochTerm < was.EpochTerm ||

@@ -175,7 +175,7 @@ func loadRecordsAndGroups(tx *bbolt.Tx) (s stored, whole records, err error) {
 	for k, v := c.First(); k != nil; k, v = c.Next() {
 		count++
 		if count > maxGroups || len(k) > maxText {
-			return s, nil, &CorruptionError{Key: keyGroups, Reason: "it holds more records than there are"}
+			return s, nil, &CorruptionError{Key: keyGroups, Reason: "it holds more records than expected"}
 		}
 		body, err := unframe(string(k), v)
 		if err != nil {
@@ -192,7 +192,7 @@ func loadRecordsAndGroups(tx *bbolt.Tx) (s stored, whole records, err error) {
 	}
 
 	if !bytes.Equal(s.records[keyGroups], tableSeal(count, s.sum)) {
-		return s, nil, &CorruptionError{Key: keyGroups, Reason: "the records are not those that were written together"}
+		return s, nil, &CorruptionError{Key: keyGroups, Reason: "its records come from different commits"}
 	}
 	whole = maps.Clone(s.records)
 	whole[keyGroups] = append(wire.AppendArray(nil, count), bodies...)

@@ -183,7 +183,7 @@ func noEffectError(op string, key []byte, err error) *Error {
 // unreadOutput makes the error of an export that its node has ended, because the output has paused.
 func unreadOutput(op string, err error) *Error {
 	e := noEffectError(op, nil, err)
-	e.Hint = "the reader of the output has paused for longer than the node waits: write to a file, and pass that on"
+	e.Hint = "the node timed out because the output was not being read: write to a file, and pass that on"
 	return e
 }
 

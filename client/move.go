@@ -18,7 +18,7 @@ import (
 const drainInterval = 100 * time.Millisecond
 
 // errReplaced ends a connection whose successor has taken over.
-var errReplaced = errors.New("the connection was replaced, to show a renewed certificate")
+var errReplaced = errors.New("the client reconnected to present a renewed certificate")
 
 // observedTLS returns the configuration for one handshake. If that handshake asks
 // GetClientCertificate, the certificate is stored in shown. Any other certificate is fixed, so a

@@ -21,7 +21,7 @@ import (
 // archive although it has existed all the time. The save then begins again with a new catalog.
 
 // errSaveOutdated says that the saved catalog cannot be made to fit the groups that exist.
-var errSaveOutdated = errors.New("keyspaces were replaced, or the machine version rose, again and again during the save")
+var errSaveOutdated = errors.New("keyspaces were replaced, or the machine version rose, repeatedly during the save")
 
 // saveTries is how often a save begins at most.
 const saveTries = 8

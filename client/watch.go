@@ -11,7 +11,7 @@ import (
 
 // errMoved ends a call that a node has not answered, when another node has become the leader of the
 // call's group.
-var errMoved = errors.New("no answer, and another node leads now")
+var errMoved = errors.New("no answer, and another node is now the leader")
 
 // redirectSlowCalls runs as a goroutine, and moves unanswered calls to their group's new leader.
 //

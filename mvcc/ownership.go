@@ -70,7 +70,8 @@ type foreignError struct {
 
 func (e *foreignError) Error() string {
 	if e.found == e.want {
-		return e.path + " was written by a start that this data directory has not had, as a clone's would be"
+		return e.path + " was written by a run of the node that this data directory has no record of, " +
+			"so it may come from a clone"
 	}
 	if e.found.cluster != e.want.cluster && e.want.cluster != (wire.ClusterID{}) {
 		return fmt.Sprintf("%s is the file of group %d of another cluster, %s", e.path, e.found.group, e.found.cluster)

@@ -189,7 +189,7 @@ func (r *repairer) writePartial(to io.Writer) (Loss, error) {
 		return Loss{}, err
 	}
 	if r.missingBytes() != missing {
-		return Loss{}, errors.New("the files read differently from one time to the next: copy them to a healthy disk")
+		return Loss{}, errors.New("repeated reads of the files return different data: copy them to a healthy disk")
 	}
 	return loss, w.Close()
 }
@@ -201,7 +201,7 @@ func (r *repairer) describeLoss() (loss Loss, lost []lostKey, err error) {
 		loss.Notes = append(loss.Notes, fmt.Sprintf(format, args...))
 	}
 	loss.Share = float64(r.missingBytes()) / float64(max(r.base.size(), 1))
-	addNote("%d of %d bytes are intact in no file", r.missingBytes(), r.base.size())
+	addNote("%d of %d bytes are damaged in every file", r.missingBytes(), r.base.size())
 	// r.base has the counts that the file's header promises, and r has those that writeState has
 	// found. They count the leases, the parts of an unfinished message from a source that the
 	// keyspace follows, and the bytes of users and roles.

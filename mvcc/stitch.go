@@ -28,7 +28,7 @@ const (
 )
 
 // errIncomplete says that the files that are available do not add up to a state.
-var errIncomplete = errors.New("a part of the state is intact in none of the files that were read")
+var errIncomplete = errors.New("a part of the state is damaged in every file that was read")
 
 // repairer recovers the state of a keyspace from a damaged file. A file has one or two commits,
 // each with a whole state, and the base is the commit that is to be recovered. The repairer gets

@@ -96,7 +96,7 @@ func (t *Transport) givenUpErrorLocked(id wire.NodeID, generation wire.Generatio
 	}
 	return &CloseError{
 		Reason: ReasonGivenUp,
-		Text:   fmt.Sprintf("the cluster has gone on without that data directory of node %d", id),
+		Text:   fmt.Sprintf("the cluster has continued without that data directory of node %d", id),
 	}
 }
 

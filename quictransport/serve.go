@@ -198,7 +198,7 @@ func (c *conn) respond(id uint64, reply []byte, err error) {
 	if err == nil && len(reply) > framing.MaxBody {
 		err = &wire.Error{
 			Code:   wire.CodeUnknownOutcome,
-			Detail: fmt.Sprintf("done, but the reply of %d bytes is too large to send", len(reply)),
+			Detail: fmt.Sprintf("the request was executed, but the reply of %d bytes is too large to send", len(reply)),
 		}
 	}
 
@@ -217,7 +217,8 @@ func (c *conn) respond(id uint64, reply []byte, err error) {
 	// the queue is empty.
 	if err == nil && exceedsLimit(set.backlog(), item.Size(), c.t.limits.LaneBytes) {
 		c.t.counters.lanes[framing.LaneForward].dropped.Add(1)
-		err = &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "done, but there is no room for the reply"}
+		err = &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "the call was executed, " +
+			"but there is no room for the reply"}
 	}
 	if err != nil {
 		item = framing.Item{Kind: framing.ItemError, ID: id, Err: errorOf(err)}

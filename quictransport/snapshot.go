@@ -76,7 +76,7 @@ func (t *Transport) OpenSnapshot(ctx context.Context, to wire.NodeID) (*Stream, 
 	qs, err := c.qc.OpenStreamSync(ctx)
 	if err != nil {
 		if ctx.Err() != nil {
-			e := c.peerError(wire.CodeOverloaded, "no stream for a snapshot in time")
+			e := c.peerError(wire.CodeOverloaded, "timed out waiting for a snapshot stream")
 			e.Cause = context.Cause(ctx)
 			return nil, e
 		}

@@ -78,7 +78,8 @@ func (c *Core) appendChange(set *wire.ChangeSet) wire.Index {
 // validateChange returns the membership that set would produce, or the refusal of an illegal set.
 func (c *Core) validateChange(set *wire.ChangeSet) (wire.Membership, error) {
 	if len(set.Changes) == 0 {
-		return c.membership, c.deny(wire.CodeBadRequest, "nothing to change: a joint configuration is left without being asked")
+		return c.membership, c.deny(wire.CodeBadRequest, "nothing to change: a joint configuration is left "+
+			"automatically")
 	}
 	next, err := membership.Next(c.membership, c.log.last()+1, set)
 	switch {

@@ -158,7 +158,7 @@ func (c *Core) Propose(data []byte) (wire.Index, wire.Term, error) {
 		return 0, 0, err
 	}
 	if len(data) > wire.MaxEntryData {
-		return 0, 0, c.deny(wire.CodeTooLarge, "proposal over the limit of an entry")
+		return 0, 0, c.deny(wire.CodeTooLarge, "proposal exceeds the size limit of an entry")
 	}
 	e := wire.Entry{Data: data}
 	// While nothing is uncommitted, accept a proposal even if it alone exceeds the limit.
@@ -276,7 +276,7 @@ func (c *Core) handleHeartbeatReply(m wire.Message) error {
 		return nil
 	}
 	if m.Context > c.reads.round {
-		return refuse(&m, ErrMalformed, "answers a read round that never was")
+		return refuse(&m, ErrMalformed, "answers a read round that was never started")
 	}
 
 	f.Heard()

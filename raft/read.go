@@ -79,7 +79,7 @@ func (c *Core) ReadIndex(context uint64) {
 	case c.err != nil:
 		c.finishRead(req, 0, &wire.Error{Code: wire.CodeQuarantined, Group: c.group, Cause: c.err})
 	case c.reads.waitingCount() >= maxWaitingReads:
-		c.finishRead(req, 0, c.deny(wire.CodeOverloaded, "too many reads without an answer"))
+		c.finishRead(req, 0, c.deny(wire.CodeOverloaded, "too many reads are pending"))
 	case c.role == Leader:
 		c.reads.waiting = append(c.reads.waiting, req)
 	case c.leader == wire.NoNode:

@@ -118,7 +118,7 @@ func (j *job) identify() error {
 				ErrMismatch, first.path, first.self.ClusterID, d.path, d.self.ClusterID)
 		}
 		if d.view == nil && !d.mayBelongTo(first.disks()) {
-			return fmt.Errorf("%w: %s has no catalog, and has heard of no disk that %s knows",
+			return fmt.Errorf("%w: %s has no catalog, and none of the disks that it has recorded is known to %s",
 				ErrMismatch, d.path, first.path)
 		}
 	}
@@ -128,7 +128,8 @@ func (j *job) identify() error {
 		if first.mayBelongTo(disksOf(given)) {
 			j.given, j.identity = given, given.Identity
 		} else {
-			j.addNote("%s has heard of no disk of the cluster whose catalog was given, so that is not used", first.path)
+			j.addNote("%s has no record of any disk of the cluster whose catalog was given, "+
+				"so that catalog is not used", first.path)
 		}
 	}
 	j.report.Cluster = cmp.Or(j.identity.ClusterName, unknownCluster)

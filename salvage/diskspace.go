@@ -101,7 +101,7 @@ func (j *job) measureSpace(ctx context.Context, dir string, free int64) (need in
 		var size byteCounter
 		g, _ := j.catalog.FindGroup(h.group)
 		if err := cmp.Or(j.writeState(ctx, &size, &g, h), context.Cause(ctx)); err != nil {
-			return 0, fmt.Errorf("rebuild group %d on trial: %w", h.group, err)
+			return 0, fmt.Errorf("test the rebuild of group %d: %w", h.group, err)
 		}
 		left, err := j.cfg.FreeSpace(dir)
 		if err != nil {

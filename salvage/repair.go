@@ -70,7 +70,7 @@ func (j *job) tryRescue(ctx context.Context, state diskState) (_ diskState, err 
 
 		// The caller has accepted only the loss that the trial has shown.
 		if err == nil && !slices.Equal(loss.Notes, state.loss.Notes) {
-			return errors.New("the files read differently from one time to the next: copy them to a healthy disk")
+			return errors.New("repeated reads of the files return different data: copy them to a healthy disk")
 		}
 		return err
 	}

@@ -83,7 +83,7 @@ func (s *Server) instructions(ctx context.Context, q ops.ConnectRequest) (ops.In
 	if len(others) == 0 {
 		return ops.Instructions{Snippets: []ops.Snippet{{
 			Title: "No etcd port",
-			Note:  "No node in reach serves etcd's API. Start the nodes with --etcd-listen HOST:2379.",
+			Note:  "No reachable node serves etcd's API. Start the nodes with --etcd-listen HOST:2379.",
 		}}}, nil
 	}
 

@@ -83,7 +83,7 @@ func chooseKeyspaces(
 
 	offset, err := strconv.ParseUint(cmp.Or(query.Get("offset"), "0"), 10, 31)
 	if err != nil {
-		return nil, 0, badRequest("offset is the number of keyspaces to pass over")
+		return nil, 0, badRequest("offset is the number of keyspaces to skip")
 	}
 
 	switch order := query.Get("sort"); {

@@ -28,7 +28,7 @@ var (
 	errPausedTooLong = &closeReason{code: protocol.CloseOverload, text: "the file was not read for too long"}
 	errPausedLongest = &closeReason{
 		code: protocol.CloseOverload,
-		text: "the file was not read, and the node has too many clients that pause",
+		text: "the file was not read, and too many clients of the node have stopped reading",
 	}
 )
 

@@ -198,7 +198,7 @@ func (t *task) checkBacklog() *wire.Error {
 	return &wire.Error{
 		Code:   wire.CodeOverloaded,
 		Group:  t.group,
-		Detail: "earlier replies are not read yet",
+		Detail: "the client has not read earlier replies yet",
 	}
 }
 

@@ -34,7 +34,8 @@ func zoneFindings(v *catalog.View) (list []protocol.Finding) {
 	if len(withoutZone) > 0 && len(spellings) > 0 {
 		list = append(list, emit.Finding(findings.ZoneUnclear,
 			phrase.Of("other nodes have a zone, but not %s, "+risk, phrase.Nodes(withoutZone)),
-			phrase.Next("give_zone", "restart each such node with --zone; a node that stands apart gets a name of its own")))
+			phrase.Next("give_zone", "restart each such node with --zone; "+
+				"a node that shares no zone with others gets a zone of its own")))
 	}
 	for _, name := range slices.Sorted(maps.Keys(spellings)) {
 		if zones := spellings[name]; len(zones) > 1 {

@@ -46,7 +46,7 @@ var (
 	ErrChecksum  = errors.New("checksum does not match")
 	ErrTrailing  = errors.New("trailing bytes")
 	ErrCanonical = errors.New("not in its shortest form")
-	ErrWhole     = errors.New("checksum of the whole does not match")
+	ErrWhole     = errors.New("overall checksum does not match")
 	errID        = errors.New("id does not match the content")
 	ErrPlace     = errors.New("unexpected content")
 	ErrLength    = errors.New("length out of bounds")

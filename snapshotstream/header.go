@@ -97,7 +97,7 @@ func (h *Header) Validate() error {
 	case h.Term == 0 || h.Term > wire.MaxNumber:
 		return bad("term")
 	case h.Membership.Index > h.Index:
-		return bad("membership is later than the state")
+		return bad("membership is newer than the state")
 	case !h.Membership.WellFormed() || len(h.Membership.Voters) == 0:
 		return bad("membership")
 	case h.BodyLength > MaxBody:

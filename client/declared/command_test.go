@@ -60,7 +60,7 @@ func TestACommandGetsTheWarningsOfAFile(t *testing.T) {
 			c.review("cluster: {settings: {compaction: unset}}").Costs,
 			"--etcd-auto-compaction-retention",
 		)
-		wantWarning(t, "no detours", c.review("cluster: {settings: {detours: off}}").Costs, "a detour that is in use ends")
+		wantWarning(t, "no detours", c.review("cluster: {settings: {detours: off}}").Costs, "any detour in use ends")
 		wantWarning(t, "a missing keyspace", c.review("keyspaces: [{name: b, open: true}]").Warnings(), "")
 		wantWarning(t, "a wrong value", c.review("keyspaces: [{name: a, settings: {replication: 0}}]").Warnings(), "")
 

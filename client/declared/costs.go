@@ -143,7 +143,8 @@ func detoursCost(c Change) string {
 	if c.To != "off" {
 		return ""
 	}
-	return "a detour that is in use ends, and two nodes that lose each other fail each other's keyspaces"
+	return "any detour in use ends, and if two nodes cannot reach each other, " +
+		"each fails requests for the keyspaces that the other leads"
 }
 
 func isTooFewForLocks(value string) bool {

@@ -256,7 +256,7 @@ func (f *File) declaration() (ops.Declaration, error) {
 // and returns them sorted by name.
 func (c *checker) settings(keyspace string, values map[string]string) (list []ops.Setting) {
 	if len(values) > maxSettings {
-		c.refuse(fieldRef{keyspace, "settings"}, "it has more than %d settings, and there are not so many", maxSettings)
+		c.refuse(fieldRef{keyspace, "settings"}, "it has more than %d settings, which is more than exist", maxSettings)
 		return nil
 	}
 	for _, name := range slices.Sorted(maps.Keys(values)) {

@@ -197,7 +197,8 @@ func (p *parser) standby(entry field) {
 	p.file.places[standbyField] = p.placeOf(entry.key)
 	if entry.value.Kind == yaml.ScalarNode {
 		if entry.value.Value != "none" {
-			p.refuse(entry.key, "standby has the fields of, credentials, keyspaces and except, or is none to take the declaration away")
+			p.refuse(entry.key, "standby has the fields of, credentials, keyspaces and except, "+
+				"or is `none` to remove the declaration")
 		}
 		return
 	}

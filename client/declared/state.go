@@ -112,7 +112,7 @@ func describe(ctx context.Context, c ops.Sender, q ops.Declaration) (all ops.Des
 		makesNoProgress := described == 0 && (d.More || len(rest) > 0)
 		exceedsRequest := !q.All && described > len(q.Keyspaces)
 		if makesNoProgress || exceedsRequest {
-			return all, errors.New("the node has described other keyspaces than it was asked for")
+			return all, errors.New("the node's reply describes different keyspaces than the request named")
 		}
 
 		all = joinDescriptions(all, d)

@@ -62,7 +62,7 @@ const (
 
 // ReasonBorrowing is the ReplicaStatus.Reason of a replica that is out of service while it fetches
 // its lost state from a peer.
-const ReasonBorrowing = "it has lost its state, and is getting that of a peer"
+const ReasonBorrowing = "it has lost its state, and is fetching a copy from a peer"
 
 // ReasonPeersBehind is the ReplicaStatus.Reason of a replica that has lost its state, and whose log
 // begins after the state of every intact replica that it reaches.

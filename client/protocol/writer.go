@@ -15,7 +15,7 @@ import (
 var (
 	// ErrBacklog says that too many bytes wait to be written, because the other side does not read
 	// them fast enough. The frame was not added.
-	ErrBacklog = errors.New("too many bytes wait to be written")
+	ErrBacklog = errors.New("too much data is waiting to be written")
 	// ErrWriterClosed says that the Writer has been closed. The frame was not added.
 	ErrWriterClosed = errors.New("writer closed")
 )

@@ -212,7 +212,7 @@ func TestSlowDeletionSparesTheNextGroupOfAName(t *testing.T) {
 		isLagging.Store(false)
 		err := <-deleted
 		wantNamed(t, c.hosts[1], "a", "b")
-		wantRefusal(t, err, flotilla.CodeConflict, "since this call began")
+		wantRefusal(t, err, flotilla.CodeConflict, "after this call began")
 	})
 }
 

@@ -40,7 +40,7 @@ func TestRecoverRefusesBeforeAnyChange(t *testing.T) {
 		_, err = h.Recover(ctx, flotilla.Lost{Nodes: []flotilla.NodeID{3}})
 		wantUnsafe(t, err, "no answer from node 2")
 		_, err = h.Recover(ctx, flotilla.Lost{Disks: nodes2And3})
-		wantUnsafe(t, err, "does not ask to join")
+		wantUnsafe(t, err, "is not asking to join")
 		_, err = h.Recover(ctx, flotilla.Lost{})
 		wantUnsafe(t, err, "group 0 has no leader")
 		c.wantNotGivenUp()

@@ -87,7 +87,7 @@ func TestWipedFirstNodeServesNothingByDefault(t *testing.T) {
 
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		if err := h.WaitReady(ctx); err == nil || !strings.Contains(err.Error(), "dials it as a member") {
+		if err := h.WaitReady(ctx); err == nil || !strings.Contains(err.Error(), "is connecting to it as a member") {
 			t.Errorf("WaitReady: %v", err)
 		}
 		wantNothingServed(t, h, 1)

@@ -39,7 +39,7 @@ var changesService = peerrpc.NewService(
 )
 
 // errNoLongPoll is the cause of a refusal to wait at a peer that has maxLongPolls already.
-var errNoLongPoll = errors.New("too many readers wait at that node")
+var errNoLongPoll = errors.New("too many readers are waiting at that node")
 
 // feedLimits holds a token for each call of changesService that is under way to one peer.
 type feedLimits struct{ longPolls, batchFetches chan struct{} }

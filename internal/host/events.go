@@ -157,14 +157,14 @@ func (h *Host) keyspaceName(id GroupID) string {
 // long that its replicas are replaced.
 func (h *Host) logOverdue(id NodeID) {
 	h.log.Warn("a node has been down for replace-after, or another has joined in its place: "+
-		"its replicas grow again elsewhere, unless status says why not",
+		"its replicas are rebuilt on other nodes, unless status says why not",
 		"node", id,
 		"replace_after", h.View().ReplaceAfter())
 }
 
 // logRemovalOfDead is the callback steward.Config.RemovesDead.
 func (h *Host) logRemovalOfDead(id NodeID) {
-	h.log.Warn("a dead member has held nothing for remove-after, and is being removed",
+	h.log.Warn("a dead member has held no replicas for the time of remove-after, and is being removed",
 		"node", id,
 		"next", "its certificate stays valid: revoke it if somebody else may get its disk")
 }

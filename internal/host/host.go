@@ -273,7 +273,8 @@ func (h *Host) registerAndServe() {
 	// The new addresses have been announced. Record that, so that the next start does not do
 	// it again.
 	if err := h.dir.AddrChange.Remember(); err != nil {
-		h.log.Warn("the list of addresses could not be stored and will act again at the next start", "error", err)
+		h.log.Warn("the list of addresses could not be stored, "+
+			"and will be applied again at the next start", "error", err)
 	}
 	if h.steward.ReachMinLevel(h.ctx) != nil {
 		return // this fails only when the node is closing

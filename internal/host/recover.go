@@ -24,7 +24,8 @@ func (h *Host) Recover(ctx context.Context, nodes, disks []NodeID) (recovery.Out
 // checkIsSurvivor returns an error if this node must not direct a recovery.
 func (h *Host) checkIsSurvivor() error {
 	if h.isUndecided() || h.dir.Starts.Err() != nil {
-		return &Error{Code: wire.CodeUnsafe, Detail: "the cluster does not accept this node's own directory: ask another node"}
+		return &Error{Code: wire.CodeUnsafe, Detail: "the cluster does not accept this node's data directory: " +
+			"ask another node"}
 	}
 	return nil
 }

@@ -144,7 +144,7 @@ func (h *Host) openRecovery(ctx context.Context) error {
 		},
 		Keeper: passedover.New(h.ctx, h.cfg.Dir, h.dir.Log, h.View).Beside(h.machines),
 		Kept: func(folder string, groups int) {
-			h.log.Warn("a recovery passes over replicas of this node, which are set aside",
+			h.log.Warn("a recovery does not use some replicas of this node, so they are set aside",
 				"folder", folder, "groups", groups, "next", "see `flotilla aside list`")
 		},
 		Store: func(gone []NodeID) error {

@@ -72,7 +72,7 @@ func (h *Host) beginMembershipCheck() {
 func (h *Host) finishMembershipCheck() {
 	silent := h.membership.awaitedAnswers.Wait(h.ctx, h.cfg.ElectionTimeout)
 	if len(silent) > 0 && h.ctx.Err() == nil && h.Err() == nil {
-		h.log.Info("some peers have not said whether this node is still a member: it goes on without their answer",
+		h.log.Info("some peers have not said whether this node is still a member: it continues without their answer",
 			"peers", silent)
 	}
 	h.checkRemovalReports()
@@ -224,7 +224,7 @@ func (h *Host) stopRefused(e quictransport.Event) {
 		h.forwardRefusal(e)
 		h.fail(why)
 		if err := refusal.Store(h.cfg.Dir); err != nil {
-			h.alertLog.Error("the refusal of this node could not be stored", "error", err,
+			h.alertLog.Error("cannot record that the cluster has refused this node", "error", err,
 				"next", "do not start it again: if it then reaches no member, it serves stale data")
 		}
 	})

@@ -89,7 +89,7 @@ func (h *Host) whyNotFounded() string {
 	if dial == nil || time.Since(dial.at) >= h.cfg.FoundingWait || !h.alone() || !h.isUndecided() {
 		return ""
 	}
-	return fmt.Sprintf("a node at %s dials it as a member of an existing cluster: "+
+	return fmt.Sprintf("a node at %s is connecting to it as a member of an existing cluster: "+
 		"give this node its data directory and CA back, or join that cluster; to found a new one, stop that node",
 		dial.from)
 }

@@ -14,7 +14,7 @@ import (
 func (n *Node) findings() (list []protocol.Finding) {
 	if n.keyspacesLackAPort() {
 		list = append(list, emit.Finding(findings.NoEtcdPort,
-			phrase.Words("no node in reach serves etcd's API, so no client can use a keyspace"),
+			phrase.Words("no reachable node serves etcd's API, so no client can use a keyspace"),
 			phrase.Next("listen", "restart the nodes with --etcd-listen HOST:2379")))
 	}
 	// formerTrust is set if a reload of the certificates has replaced every trusted CA.

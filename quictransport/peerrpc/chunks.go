@@ -70,7 +70,8 @@ func (x *Exchange) Park(caller wire.NodeID, reply []byte) ([]byte, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.bytes > 0 && len(reply) > maxParked-p.bytes {
-		return nil, &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "done, but there is no room for the reply"}
+		return nil, &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "the call was executed, " +
+			"but there is no room for the reply"}
 	}
 	p.bytes += len(reply)
 	return p.add(caller, reply, func() { p.bytes -= len(reply) }), nil
@@ -200,7 +201,7 @@ func (x *Exchange) reserveReply(ctx context.Context, at wire.NodeID, number uint
 		x.dropParked(ctx, at, number, size)
 		return nil, &wire.Error{
 			Code:   wire.CodeUnknownOutcome,
-			Detail: "done, but there is no memory for the reply",
+			Detail: "the call was executed, but there is no memory for the reply",
 			Cause:  err,
 		}
 	}
@@ -235,7 +236,7 @@ func (x *Exchange) dropParked(ctx context.Context, at wire.NodeID, number uint64
 func replyLost(ctx context.Context, err error) error {
 	return &wire.Error{
 		Code:   wire.CodeUnknownOutcome,
-		Detail: "done, but the reply was lost: " + err.Error(),
+		Detail: "the call was executed, but the reply was lost: " + err.Error(),
 		Cause:  context.Cause(ctx),
 	}
 }

@@ -38,7 +38,7 @@ func Inspect(path string) ([]Info, error) {
 	certs, err := readCertificates(path)
 	e, ok := errors.AsType[*Error](err)
 	if ok && e.Fault == FaultMalformed && strings.HasSuffix(path, ".key") {
-		e.advice = "a key holds no certificate: name the .crt file beside it"
+		e.advice = "a key file contains no certificate: name the .crt file beside it"
 	}
 	if err != nil {
 		return nil, err

@@ -113,7 +113,7 @@ func (s *Store) check(batch []wire.LogUpdate) error {
 		if g := s.mu.groups[u.Group]; !known && g != nil {
 			// A group whose log was found damaged by Open is quarantined.
 			if g.openErr != nil && !u.Drop {
-				return &UpdateError{Group: u.Group, What: "group is quarantined; only a drop is taken"}
+				return &UpdateError{Group: u.Group, What: "group is quarantined; it can only be dropped"}
 			}
 			shape = ShapeOf(g.state())
 		}

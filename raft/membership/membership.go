@@ -70,11 +70,11 @@ func Validate(m *wire.Membership) error {
 	// A demoted node must be an old voter, and must not be a new one.
 	for _, n := range m.Demoted {
 		if slices.Contains(m.Voters, n) || !slices.Contains(m.Outgoing, n) {
-			fault("node %d is demoted and no outgoing voter", n)
+			fault("node %d is demoted, but is not an outgoing voter", n)
 		}
 	}
 	if m.Joint() && len(m.Voters) == 0 {
-		fault("nobody is to vote when the joint configuration is left")
+		fault("no voter would remain after the joint configuration")
 	}
 
 	if n := len(m.Members()); n > wire.MaxMembers {

@@ -259,12 +259,12 @@ func (a *admission) next() (oldest *roomWaiter) {
 // overloadedError returns the refusal of a command of group id that lacks room.
 func (a *admission) overloadedError(id wire.GroupID, b backlog, lack shortage) *wire.Error {
 	if lack == inNode {
-		return errorf(id, wire.CodeOverloaded, "%d bytes wait in the node: try later", a.e.cfg.NodeBytes)
+		return errorf(id, wire.CodeOverloaded, "%d bytes are queued on the node: try later", a.e.cfg.NodeBytes)
 	}
 	if _, isPeer := b.(*peerBacklog); isPeer {
-		return errorf(id, wire.CodeOverloaded, "%d bytes wait for the leader's node: try later", a.limitOf(b))
+		return errorf(id, wire.CodeOverloaded, "%d bytes are queued for the leader's node: try later", a.limitOf(b))
 	}
-	return errorf(id, wire.CodeOverloaded, "%d bytes wait in the group: try later", a.limitOf(b))
+	return errorf(id, wire.CodeOverloaded, "%d bytes are queued in the group: try later", a.limitOf(b))
 }
 
 // ticket is the part of a request that counts its command while no proposal does.

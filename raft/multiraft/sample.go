@@ -73,7 +73,7 @@ func (e *Engine) Sample(ctx context.Context, id wire.GroupID, after wire.Index, 
 
 	s := &Sample{g: g, after: after, to: w, done: make(chan struct{})}
 	if !e.sampling.CompareAndSwap(nil, s) {
-		return nil, g.errorf(wire.CodeOverloaded, "another sample waits on this node")
+		return nil, g.errorf(wire.CodeOverloaded, "another hash sample is pending on this node")
 	}
 
 	context.AfterFunc(ctx, func() {

@@ -465,7 +465,7 @@ func (w *worker) requestSnapshot(g *group, req snapshotRequest) {
 			return
 		}
 		if len(s.requests) >= maxSnapshotRequests {
-			onDone(wire.Snapshot{}, g.errorf(wire.CodeOverloaded, "%d callers wait for a snapshot: try later",
+			onDone(wire.Snapshot{}, g.errorf(wire.CodeOverloaded, "%d callers are waiting for a snapshot: try later",
 				len(s.requests)))
 			return
 		}

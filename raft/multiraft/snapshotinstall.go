@@ -47,7 +47,8 @@ func (e *Engine) offerSnapshot(m wire.Message, onDone func(error)) {
 	g, err := e.servingGroup(m.Group)
 	if err == nil && (m.Type != wire.MsgSnapshot || m.To != e.cfg.Self || m.From == e.cfg.Self) {
 		e.stats.foreign.Add(1)
-		err = g.errorf(wire.CodeBadRequest, "the message in front of a snapshot is not one for node %d", e.cfg.Self)
+		err = g.errorf(wire.CodeBadRequest, "the message that precedes a snapshot is not addressed "+
+			"to node %d", e.cfg.Self)
 	}
 	if err != nil {
 		onDone(err)

@@ -12,7 +12,7 @@ import (
 
 // errNotAwaited cancels a transfer whose follower has caught up, has left the group or has
 // another leader.
-var errNotAwaited = errors.New("the snapshot is not awaited any more")
+var errNotAwaited = errors.New("the snapshot is no longer expected")
 
 // errStalled cancels a transfer that made no progress for too long; a new one replaces it.
 var errStalled = errors.New("it made no progress for too long: another transfer takes its place")

@@ -211,7 +211,7 @@ func (g *group) whyStuck() error {
 	case g.noSpace.Load():
 		return g.errorf(wire.CodeStorage, "the state machine has no space")
 	case int(idleTicks) > 2*g.e.cfg.electionTicks():
-		return g.errorf(wire.CodeTimeout, "nothing applied for %v though entries wait",
+		return g.errorf(wire.CodeTimeout, "nothing applied for %v although entries are waiting",
 			time.Duration(idleTicks)*g.e.cfg.Heartbeat)
 	}
 	return nil

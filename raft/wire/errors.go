@@ -74,7 +74,7 @@ var codeText = [...]string{
 	CodeNotApplied:     "not applied",
 	CodeStorage:        "storage refuses writes",
 	CodeBadRequest:     "bad request",
-	CodeTimeout:        "timed out before it was taken in",
+	CodeTimeout:        "timed out before it was accepted",
 	CodeConflict:       "conflict",
 	CodeUnsafe:         "unsafe",
 	CodeForbidden:      "forbidden",

@@ -82,7 +82,7 @@ func (l *largeFiles) next(f *ops.BundleFile, q ops.BundleRequest) {
 	cached := l.byHandle[q.Handle]
 	// This also catches an unknown or expired handle, for which cached is empty.
 	if q.Offset >= uint32(len(cached.compressed)) {
-		f.Problem = "the node no longer has the rest of it"
+		f.Problem = "the node has discarded the rest of it"
 		return
 	}
 	cached.expiry.Reset(cachedFileTTL)

@@ -22,7 +22,7 @@ const inflaterMemory = 64 << 10
 func inflate(name string, compressed []byte, limit int, admit admitFunc) ([]byte, error) {
 	compressor := encoding.GetCompressor(name)
 	if compressor == nil {
-		return nil, malformed(errors.New("it is compressed, but the call names no encoding that is known here"))
+		return nil, malformed(errors.New("it is compressed, but the call names no supported encoding"))
 	}
 	if err := admit(0, inflaterMemory); err != nil {
 		return nil, err

@@ -244,7 +244,7 @@ func (t *grpcReceiver) awaitMessage(r messageReader) error {
 func (t *grpcReceiver) awaitEnd(r messageReader) error {
 	switch err := r.ReadMessageHeader(t.header[:]); {
 	case err == nil:
-		return malformed(errors.New("it is the second of a call that takes one"))
+		return malformed(errors.New("it is a second message in a unary call"))
 	case !errors.Is(err, io.EOF):
 		return err
 	}

@@ -14,7 +14,7 @@ import (
 // strictJSON is the parser of etcd 3.6 and later.
 var strictJSON = protojson.UnmarshalOptions{DiscardUnknown: true, RecursionLimit: maxDepth}
 
-var errNotARequest = errors.New("the JSON has not the shape of this request")
+var errNotARequest = errors.New("the JSON does not match the schema of this request")
 
 // parseOldJSON parses a request that strictJSON has refused. It also takes these forms, as the
 // gateway of etcd 3.4 and 3.5 does:

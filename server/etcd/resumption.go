@@ -26,7 +26,7 @@ const (
 )
 
 // errMoved ends a watch stream whose connection moves. Its code makes clients resume their watches.
-var errMoved = status.Error(codes.Unavailable, "flotilla: the certificate ends soon: watch on a new connection")
+var errMoved = status.Error(codes.Unavailable, "flotilla: the certificate expires soon: watch on a new connection")
 
 // endForResumption sends what the client needs to resume its watches, and returns cause, with which
 // the stream is to end. position gives the keyspace's position.

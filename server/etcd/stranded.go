@@ -30,7 +30,8 @@ import (
 
 // errStranded is the error of a call at a stranded node. Its code is Unavailable, after which
 // etcd's clients resume their watches and repeat their reads.
-var errStranded = status.Error(codes.Unavailable, "flotilla: this node has fallen behind the cluster and gets no news of the keyspace: use another")
+var errStranded = status.Error(codes.Unavailable, "flotilla: this node has fallen behind the cluster and receives "+
+	"no updates of the keyspace: use another")
 
 // waitsForCommits reports whether the long-lived method m waits for future commits of its keyspace,
 // as Watch does. The exceptions are the methods that need no keyspace (nodeLevel), and the

@@ -261,7 +261,8 @@ func (lc *Lifecycle) finishWithoutBackup(ctx context.Context, g *catalog.Group) 
 			Code:  wire.CodeUnknownOutcome,
 			Group: g.ID,
 			Cause: err,
-			Detail: "its name is free, but no quorum has confirmed its end, so it stays as " + g.Name + " until one does: " +
+			Detail: "its name is free, but no quorum has confirmed its deletion, " +
+				"so it stays as " + g.Name + " until one does: " +
 				"bring its nodes back; if they are lost for good, `flotilla cluster recover` continues " +
 				"from a surviving replica, while --unsafe-force erases that too",
 		}

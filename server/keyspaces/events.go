@@ -209,7 +209,7 @@ func (e *events) recordGroupChange(g *catalog.Group, was, now *catalog.View) {
 		replaced.keptAs = kept.Name
 		e.add(g.Name, replaced)
 	case !existed && old.Name != "":
-		e.record(g.Name, "renamed", "group %d has got this name; it was keyspace %s", g.ID, old.Name)
+		e.record(g.Name, "renamed", "group %d was given this name; it was keyspace %s", g.ID, old.Name)
 	case !existed:
 		e.record(g.Name, "created", "created as group %d", g.ID)
 	default:

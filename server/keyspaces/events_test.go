@@ -64,7 +64,7 @@ func TestEventsFollowANameToItsNewGroup(t *testing.T) {
 			"replaced: the name now stands for group 2, and no longer for group 1, which is kept as a-old",
 			"deleted, with its group 2",
 		},
-		"a-old": {"group 1 has got this name; it was keyspace a"},
+		"a-old": {"group 1 was given this name; it was keyspace a"},
 		"next":  {"created as group 2", "its group 2 is now keyspace a"},
 	} {
 		if diff := cmp.Diff(want, textsOf(e.of(name))); diff != "" {

@@ -78,7 +78,7 @@ type export struct {
 
 var errExportExpired = &wire.Error{
 	Code: wire.CodeStorage,
-	Detail: "the export was given up: it was not read for an hour, or for a minute while other exports waited, " +
+	Detail: "the export was cancelled: it was not read for an hour, or for a minute while other exports waited, " +
 		"or its node has stopped",
 }
 

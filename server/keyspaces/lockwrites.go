@@ -28,7 +28,7 @@ const (
 	rejectedBytes     = 16
 )
 
-var errLockRequestCancelled = errors.New("the request for this claim was given up")
+var errLockRequestCancelled = errors.New("the request for this claim was cancelled")
 
 // lockWriteTracker tracks which Lock or Campaign request wrote a lock key, so that the key of a
 // cancelled request can be deleted safely.

@@ -111,7 +111,7 @@ func refusePlaceholder(name string, lease int64, cause error) error {
 		because = fmt.Sprintf(" (%.300v)", cause)
 	}
 	return &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf(
-		"the source has not told the TTL of lease %x%s, so a copy could end that lease early: "+
+		"the source has not reported the TTL of lease %x%s, so a copy could end that lease early: "+
 			"try again once `flotilla keyspace show %s` reports a working link and no suspension, "+
 			"or accept a TTL of %d s with `flotilla keyspace export %[3]s FILE --stale`",
 		lease, because, name, linkwire.PlaceholderTTL)}

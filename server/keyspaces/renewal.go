@@ -238,7 +238,7 @@ func (l *leases) serveRenew(ctx context.Context, _ flotilla.NodeID, q renewReque
 	if len(q.Commands) == 0 || len(q.Commands) > maxRenewals || slices.ContainsFunc(q.Commands, notRenewal) {
 		return renewReply{}, &flotilla.Error{
 			Code:   flotilla.CodeBadRequest,
-			Detail: "these are no keep-alives, or too many",
+			Detail: "the requests are not keep-alives, or there are too many",
 		}
 	}
 	answers, err := l.extend(ctx, q.Group, q.Commands)

@@ -214,7 +214,8 @@ func (u *liveUsers) replaceIn(w io.Writer, r io.Reader, name string) error {
 		rest.User = func(state.User) error {
 			if u.isDeleted {
 				return needsSavedUsers(
-					"the saved state has users, and nothing tells which of them were still valid when "+name+" lost its name",
+					"the saved state has users, and it is not known which of them were still "+
+						"valid when "+name+" lost its name",
 					"check the users in a copy that you restore with --as NEW")
 			}
 			return needsSavedUsers(

@@ -130,7 +130,8 @@ func (lc *Lifecycle) resume(ctx context.Context, q resumeRequest) error {
 		return &wire.Error{Code: wire.CodeConflict, Group: id, Cause: steward.ErrNameMoved}
 	}
 	if immutable.Last.NeedsNoBackup {
-		return &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "its deletion waits for no backup, and cannot be taken back"}
+		return &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "its deletion is not waiting for a backup, " +
+			"and cannot be undone"}
 	}
 	if err := lc.node.AdmitKeyspace(ctx); err != nil {
 		return err

@@ -127,7 +127,7 @@ func (f *revisionClockFile) write(all []keyspaceAges) error {
 func (c *compactor) load() {
 	all, err := c.file.read()
 	if err != nil {
-		c.node.log.Warn("the file with the ages of revisions is not used, so automatic compaction may come late",
+		c.node.log.Warn("the file with the ages of revisions cannot be used, so automatic compaction may come late",
 			"file", agesFile, "error", err)
 	}
 	for _, k := range all {

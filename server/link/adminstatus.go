@@ -248,7 +248,7 @@ func (p problemKind) describe(self flotilla.NodeID, names []string, ofFirst stri
 	}
 	format := "%s; likewise %s"
 	if Kind(p.Code) == Written {
-		format = "%s; `flotilla keyspace show NAME` names what is lacking in %s"
+		format = "%s; `flotilla keyspace show NAME` names what is missing in %s"
 	}
 	return phrase.Of(format, text, phrase.Keyspaces(names[1:]))
 }

@@ -75,7 +75,7 @@ func TestTheRevisionsOfOneKeyspaceAreNotGivenForOthers(t *testing.T) {
 	both := []advice.Keyspace{{Name: "a", Link: written}, {Name: "b", Link: written}}
 	list := findingsOf(1, both, nil, catalog.Standby{})
 	if len(list) != 1 ||
-		!strings.HasSuffix(list[0].Text, "`flotilla keyspace show NAME` names what is lacking in keyspace b") {
+		!strings.HasSuffix(list[0].Text, "`flotilla keyspace show NAME` names what is missing in keyspace b") {
 		t.Errorf("findings: %v", list)
 	}
 }

@@ -125,7 +125,7 @@ func (r *runner) handOver(ctx context.Context, timeout time.Duration) {
 	to := r.chooseNextLeader(s)
 	r.log.Warn("a keyspace's leader cannot use the source, and hands over to a voter that can", "to", to)
 	if err := r.group.HandOver(ctx, to); err != nil && ctx.Err() == nil {
-		r.log.Warn("a keyspace's leader could not hand over", "to", to, "error", err)
+		r.log.Warn("a keyspace's leader could not transfer its leadership", "to", to, "error", err)
 		return
 	}
 	r.m.handedOver.Store(r.id, nil)

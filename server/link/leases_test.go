@@ -48,7 +48,7 @@ func withPlaceholder(t *testing.T, test func(w *testCluster, lease int64)) {
 func TestCopyOfAFollowerWaitsForTheTrueTTL(t *testing.T) {
 	withPlaceholder(t, func(w *testCluster, lease int64) {
 		_, err := w.Client().CopyKeyspace(w.t.Context(), "copy", "own", 0)
-		w.wantErrorWith("has not told the TTL", err)
+		w.wantErrorWith("has not reported the TTL", err)
 		if _, exists := w.running().Host.View().NameOwner("own"); exists || flotilla.CodeOf(err) != flotilla.CodeConflict {
 			w.t.Fatalf("the refusal has the code %v; it has left a keyspace: %v", flotilla.CodeOf(err), exists)
 		}
@@ -61,7 +61,7 @@ func TestCopyOfAFollowerWaitsForTheTrueTTL(t *testing.T) {
 func TestExportOfAFollowerWaitsForTheTrueTTL(t *testing.T) {
 	withPlaceholder(t, func(w *testCluster, _ int64) {
 		_, err := w.running().Host.Admin().ExportKeyspace(w.t.Context(), "copy", io.Discard)
-		w.wantErrorWith("has not told the TTL", err)
+		w.wantErrorWith("has not reported the TTL", err)
 		time.AfterFunc(3*time.Second, func() { w.setProxies(pass) })
 		w.ok(w.running().Host.Admin().ExportKeyspace(w.t.Context(), "copy", io.Discard))
 	})

@@ -54,7 +54,8 @@ func (m *Manager) checkSameTenant(id flotilla.GroupID, pinned uint64, source lin
 	return &flotilla.Error{
 		Code:  flotilla.CodeUnsafe,
 		Cause: flotilla.ErrNameReserved,
-		Detail: "the source is another tenant than keyspace " + g.Name + ", whose clients would reach its data: " +
+		Detail: "the source belongs to a different tenant than " +
+			"keyspace " + g.Name + ", whose clients would reach its data: " +
 			"follow it under another name, or first run `flotilla keyspace set-aside " + g.Name + "` and then " +
 			certauth.ReuseAdvice(g.Name),
 	}

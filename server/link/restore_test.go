@@ -298,7 +298,7 @@ func TestEachMissingPropertyCanBeDismissed(t *testing.T) {
 			Keyspace: "default",
 			Missing:  []catalog.Missing{{Name: "colour"}},
 		})
-		w.wantErrorWith("no property", err)
+		w.wantErrorWith("not a property", err)
 	})
 }
 

@@ -188,7 +188,7 @@ func (s *session) checkUncompacted(ctx context.Context, revision int64) error {
 			Kind:      source.Compacted,
 			Endpoint:  s.member.String(),
 			Compacted: compacted,
-			Err:       errors.New("a compaction has reached the watch"),
+			Err:       errors.New("the source has compacted revisions that the watch still needs"),
 		}
 	}
 	return err

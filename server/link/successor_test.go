@@ -303,7 +303,7 @@ func TestStrangerNeverReplacesAStandbyByItself(t *testing.T) {
 		a.put("k", "new tenant")
 		o.Anew = true
 		_, err := b.tryFollow("copy", o)
-		b.wantErrorWith("the source is another tenant", err)
+		b.wantErrorWith("the source belongs to a different tenant", err)
 		b.wantKept(link.Replaced, "saved")
 
 		b.ok(admintest.Of(b.running().Host).Lifecycle.SetAside(ctx, "copy"))

@@ -240,7 +240,7 @@ func (s surveyResult) memberWarnings(c coverage, unnamed []source.Member) (list 
 	if !c.complete() {
 		clauses := []string{c.String()}
 		for _, m := range unnamed[:min(len(unnamed), enoughMembers)] {
-			clauses = append(clauses, fmt.Sprintf("none has led to member %x, which advertises %q", m.ID, m.URL))
+			clauses = append(clauses, fmt.Sprintf("no URL has reached member %x, which advertises %q", m.ID, m.URL))
 		}
 		list = append(list, warning{Problem{MembersMissed, strings.Join(clauses, "; ")}, "members", surveyInterval})
 	}

@@ -79,7 +79,7 @@ func newWriter(w io.Writer, lead []byte) (*Writer, error) {
 		left: []wire.GroupID{wire.MetadataGroup},
 	}
 	if _, err := aw.out.Write(lead); err != nil {
-		return nil, fmt.Errorf("write lead of an archive: %w", err)
+		return nil, fmt.Errorf("write the preamble of an archive: %w", err)
 	}
 	return aw, nil
 }

@@ -49,7 +49,7 @@ var (
 )
 
 // ErrNewerRequest says that a request sets a field which this program does not know.
-var ErrNewerRequest = errors.New("the request has a field of a newer version")
+var ErrNewerRequest = errors.New("the request contains a field that only a newer version understands")
 
 // Command is an administrative operation that a client sends to a node as a name and a record. A
 // record is a struct that package record encodes, and Request and Reply must both be such structs.
@@ -117,7 +117,7 @@ func (c Command[Request, Reply]) Call(ctx context.Context, s Sender, q Request) 
 	}
 	if err := tolerant.Unmarshal(encoded, &r); err != nil {
 		c.NoteOutcome(ctx, nil)
-		return r, fmt.Errorf("%s: the node has carried it out, but its reply cannot be read: %w", c.Action, err)
+		return r, fmt.Errorf("%s: the node has executed the request, but its reply cannot be read: %w", c.Action, err)
 	}
 
 	var failure error

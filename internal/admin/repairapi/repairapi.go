@@ -11,7 +11,7 @@ import (
 
 // ErrNoUsableFile says that a replica has no file from which it could start, even if that were
 // repaired.
-var ErrNoUsableFile = errors.New("no local file is recent enough to continue from the log")
+var ErrNoUsableFile = errors.New("no local file is recent enough for the log to be replayed on top of it")
 
 // FileRepairer repairs the damaged file of a keyspace's replica with intact pieces of other files
 // (mvcc/DESIGN.md#piecewise-repair). Patch and Stitch are two ways to repair

@@ -130,7 +130,7 @@ const AnswerHead = 9
 // refused the request, the error is a Refusal, and the Revision is still valid.
 func ReadAnswer(b []byte) (Answer, error) {
 	if len(b) < AnswerHead {
-		return Answer{}, errors.New("the keyspace's answer is cut short")
+		return Answer{}, errors.New("the keyspace's response is truncated")
 	}
 	a := Answer{Revision: int64(binary.BigEndian.Uint64(b[1:])), Message: b[AnswerHead:]}
 	if b[0] != 0 {

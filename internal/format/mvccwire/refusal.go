@@ -132,7 +132,8 @@ var refusals = [...]struct {
 	ErrUsersLinked:  {failedPrecondition, "flotilla: users and roles come from the keyspace's source, and cannot be changed here until `flotilla keyspace finish`"},
 	ErrBehindSource: {unavailable, "flotilla: the keyspace has not caught up with its source: try again"},
 	ErrLinkChanged:  {failedPrecondition, "flotilla: the keyspace's leader or the state of its link has changed"},
-	ErrOutOfOrder:   {failedPrecondition, "flotilla: the replayed changes do not continue where the keyspace stands"},
+	ErrOutOfOrder: {failedPrecondition, "flotilla: the replayed changes do not follow on from the keyspace's " +
+		"current revision"},
 
 	ErrSealed: {unavailable, "flotilla: the keyspace is being replaced or deleted: try again"},
 }

@@ -58,7 +58,7 @@ func NewReader(from io.Reader) (*Reader, error) {
 	}
 	// The content of the head determines which format the stream must have.
 	if format != r.rules.head.magic() {
-		return nil, invalid("its head does not belong to format %q", format)
+		return nil, invalid("its header does not match format %q", format)
 	}
 	return r, nil
 }

@@ -35,7 +35,7 @@ const lostNodeAdvice = "otherwise start it with --join and --start-empty ID:LABE
 // RefusedGeneration says that the cluster knows the node by another data directory.
 func RefusedGeneration(id wire.NodeID) error {
 	return &catalog.UnsafeError{
-		What: fmt.Sprintf("the cluster knows node %d by another data directory than this one", id),
+		What: fmt.Sprintf("the cluster has registered a different data directory for node %d", id),
 		Next: "start it from its original directory; " + lostNodeAdvice,
 	}
 }

@@ -154,7 +154,7 @@ func (c Config) Validate() error {
 	errs.If(c.Zone != "" && err != nil, "%v", err)
 	errs = append(errs, c.checkMachines()...)
 	errs = append(errs, c.checkVets()...)
-	errs.If(c.MachineWorkers < 0, "%d machine workers: 1 at least", c.MachineWorkers)
+	errs.If(c.MachineWorkers < 0, "%d machine workers: at least 1 is required", c.MachineWorkers)
 	errs.If(c.Bootstrap && len(c.InitialCluster) > 0, "give either bootstrap or an initial cluster, not both")
 	errs.If(
 		len(c.Join) > 0 && (c.Bootstrap || len(c.InitialCluster) > 0) && c.StartEmpty == "",

@@ -89,7 +89,8 @@ func (d *Dir) startEmpty(ctx context.Context) error {
 	if used, err := aside.LabelIsUsed(dir, label); err != nil {
 		return err
 	} else if used {
-		d.env.Logger.Info("start-empty does nothing, because this directory knows its label", "label", label,
+		d.env.Logger.Info("start-empty does nothing, because its label was already used for this "+
+			"directory", "label", label,
 			"next", "remove the setting; to set the data aside again, give it another label")
 		return nil
 	}
@@ -232,7 +233,7 @@ func explainNotSetAside(err error) error {
 	case fileutil.IsDiskFull(err):
 		return fmt.Errorf("%w; nothing was deleted: make some space, and start the node again", err)
 	}
-	return fmt.Errorf("%w; nothing was deleted, and the next start goes on with it", err)
+	return fmt.Errorf("%w; nothing was deleted, and the next start resumes this step", err)
 }
 
 // ExplainFullDisk adds to an error of Open that the folders in aside/ take some of the space.
@@ -313,6 +314,6 @@ func (d *Dir) inheritOwnership() {
 		err = errors.Join(err, machinestate.OwnershipIn(d.Config.Dir).Inherit(machinestate.OwnershipIn(f.Path)))
 	}
 	if err != nil {
-		d.env.Logger.Warn("it could not be recorded which states this node wrote before it set its data aside", "error", err)
+		d.env.Logger.Warn("cannot record which states this node wrote before it set its data aside", "error", err)
 	}
 }

@@ -108,7 +108,7 @@ func Prepare(ctx context.Context, cfg config.Config, env Env) (*Dir, error) {
 		{Name: "identity", Open: func(ctx context.Context) error { return d.identify(ctx, d.Catalog.View()) }},
 		{Name: "owner of the folders", Open: d.checkOwners},
 		{Name: "socket", Open: d.openSocket},
-		{Name: "set aside what has no catalog", Open: d.setAsideWithoutCatalog},
+		{Name: "set aside the files that have no catalog", Open: d.setAsideWithoutCatalog},
 		{Name: "log", Open: d.openLog, Close: func(context.Context) error { return d.Log.Close() }},
 		{Name: "snapshots", Open: d.openSnapshots},
 		{Name: "discard an unused first start", Open: d.undoBootstrap},

@@ -101,7 +101,7 @@ func (d *Dir) leaveClosed() {
 			}
 		}
 		if !found {
-			d.env.Logger.Warn("a keyspace that is to be left closed is not known here",
+			d.env.Logger.Warn("this node does not know a keyspace that it was told to leave closed",
 				"keyspace", name, "next", "check its spelling")
 		}
 		return found
@@ -168,8 +168,9 @@ func (d *Dir) openStarts(context.Context) (err error) {
 	// node could get its data back.
 	if why := d.Starts.Err(); why != nil && len(d.OtherMembers()) == 0 {
 		return errors.Join(why, &catalog.UnsafeError{
-			What: "no other node has what is missing",
-			Next: fmt.Sprintf("put the newer files back if there are any, then remove the file %q from the directory to go on with what is there",
+			What: "no other node has the missing data",
+			Next: fmt.Sprintf("put the newer files back if there are any, "+
+				"then remove the file %q from the directory to continue with the existing data",
 				starts.FileName),
 		})
 	}

@@ -105,4 +105,5 @@ func (d *Dir) rejoinIfLogCorrupt(ctx context.Context, why error) error {
 }
 
 // ErrSuperseded says that the cluster has registered another data directory for this node.
-var ErrSuperseded = errors.New("the cluster knows this node by another data directory: open this one again to join with it")
+var ErrSuperseded = errors.New("the cluster has registered a different data directory for this node: " +
+	"open this one again to join with it")

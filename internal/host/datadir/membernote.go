@@ -29,8 +29,10 @@ func (d *Dir) NoteMembership() {
 	}
 	// Only settings that could found a cluster need the note.
 	if err := note.Store(d.Identity); err != nil && (d.Config.Bootstrap || len(d.Config.InitialCluster) > 0) {
-		d.env.Logger.Info("this node cannot note beside its certificate that it is a member", "error", err,
-			"next", "give it --join in place of its initial cluster, so that it founds no second one without its volume")
+		d.env.Logger.Info("this node cannot write the file beside its certificate that records its "+
+			"membership", "error", err,
+			"next", "give it --join in place of its initial cluster, "+
+				"so that it cannot bootstrap a second cluster if it starts without its volume")
 	}
 }
 

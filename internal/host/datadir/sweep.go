@@ -46,7 +46,7 @@ func (d *Dir) sweepUnusedFiles(context.Context) error {
 	}
 	movedAway, err := d.Sweeper().SweepAll()
 	if err != nil {
-		return fmt.Errorf("%w; nothing was lost: mend that, or move those files to another disk, "+
+		return fmt.Errorf("%w; nothing was lost: fix that, or move those files to another disk, "+
 			"and start the node again", err)
 	}
 	d.MovedAway = movedAway

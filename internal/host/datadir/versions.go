@@ -36,7 +36,7 @@ func (d *Dir) findKindVersions(context.Context) error {
 	versions, err := machinestate.NoteKinds(d.Config.Dir, kinds, d.Config.MachineVersion, wouldBeRecorded)
 	if err != nil {
 		// A full disk must not keep the node from starting.
-		d.env.Logger.Warn("it could not be recorded which kinds of state machines this program has", "error", err)
+		d.env.Logger.Warn("cannot record which kinds of state machines this program supports", "error", err)
 	}
 	maps.Copy(versions, d.Config.KindVersions)
 	d.KindVersions = versions

@@ -85,7 +85,7 @@ func (r *Registry) constructorOf(g *catalog.Group) constructor {
 	}
 	if r.awaitsKind(g.ID) {
 		return func() (StateMachine, error) {
-			return nil, fmt.Errorf("the catalog here does not know its kind yet: %w", multiraft.ErrReopen)
+			return nil, fmt.Errorf("this node's catalog does not know its kind yet: %w", multiraft.ErrReopen)
 		}
 	}
 	if waiting, found := r.machineWaitingFor(g.ID); found {

@@ -91,7 +91,7 @@ func (r *Registry) takeOwnership(id wire.GroupID, m Durable, applied wire.Index,
 	// then erases less, never more.
 	if !facts.isOwner {
 		if err := ownership.Acquire(id, machinestate.UnknownSize); err != nil {
-			r.env.Logger.Warn("it could not be recorded that this node writes the state of a group", "group", id, "error", err)
+			r.env.Logger.Warn("cannot record that this node writes the state of a group", "group", id, "error", err)
 		}
 	}
 	return nil
@@ -218,10 +218,10 @@ func (r *Registry) copyState(id wire.GroupID, m Durable, applied wire.Index, nee
 		// node repair, and so overwrite, the refused state.
 		return fmt.Errorf("%w; no copy of it could be kept: %v", r.refuseState(id, m, applied), err)
 	case err != nil: // Go on without a copy, so that a damaged machine can be repaired.
-		r.env.Logger.Warn("no copy could be kept of the state that a machine began with", "group", id, "error", err)
+		r.env.Logger.Warn("cannot keep a copy of a state machine's initial state", "group", id, "error", err)
 		size = machinestate.UnknownSize
 	case applied > 0:
-		r.env.AlertLog.Warn("a state machine has state that the log here does not account for: a copy is kept",
+		r.env.AlertLog.Warn("a state machine has state that this node's log does not account for: a copy is kept",
 			"group", id, "applied", applied, "copy", path,
 			"next", "delete the copy if you do not need it")
 		size = machinestate.UnknownSize

@@ -84,8 +84,8 @@ func (r *Registry) NewReplicaConfig(g *catalog.Group) (multiraft.GroupConfig, er
 	}
 	if c.Applied > 0 {
 		return c, fmt.Errorf(
-			"create a replica of group %d: its machine has kept the state at %d of an earlier one, whose log is gone: remove that, "+
-				"and have Close remove it when a replica ends",
+			"create a replica of group %d: its machine has kept the state at %d of an earlier replica, "+
+				"whose log is gone: remove that, and have Close remove it when a replica ends",
 			g.ID,
 			c.Applied,
 		)

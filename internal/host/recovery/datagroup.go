@@ -244,7 +244,8 @@ func checkGroup(g *catalog.Group, replicas []Report, source *Report, removed []w
 	// member. The catalog accepts only a membership with a higher index than its current one, so it
 	// would never learn of the changes in a log that ends before that index.
 	if source.Last < g.Members.Index || !source.Members.Contains(source.Node) {
-		return refusal("the most up-to-date replica, at node %d, has not followed the group's last change of members: %s",
+		return refusal("the most up-to-date replica, at node %d, "+
+			"has not received the group's last membership change: %s",
 			source.Node, advice)
 	}
 	return nil

@@ -15,7 +15,7 @@ func TestGroupPlanPassesOverNoReplica(t *testing.T) {
 		"at node 5 does not work":   func(_ *catalog.Group, r *Report) { r.Fault = "damaged" },
 		"does not refuse nodes 2,3": func(_ *catalog.Group, r *Report) { r.Removed = ids{1} },
 		"does not refuse node 1":    func(_ *catalog.Group, r *Report) { r.Connected = ids{1} },
-		"last change of members":    func(g *catalog.Group, _ *Report) { g.Members.Index = 30 },
+		"last membership change":    func(g *catalog.Group, _ *Report) { g.Members.Index = 30 },
 	} {
 		g := catalog.Group{ID: 1, Members: wire.Membership{Voters: ids{1, 2, 3, 4, 5}}}
 		longer := Report{Node: 4, Members: g.Members, Removed: ids{1, 2, 3}, LastTerm: 1, Last: 20}

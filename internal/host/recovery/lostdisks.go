@@ -58,7 +58,7 @@ var (
 )
 
 // errNotWaiting is the cause of the refusal for a named node that neither waits nor runs.
-var errNotWaiting = errors.New("the node does not ask to join")
+var errNotWaiting = errors.New("the node is not asking to join")
 
 // serveDisks registers this survivor's handlers for the calls above.
 func (s *Survivor) serveDisks(server peerrpc.Server) {
@@ -217,7 +217,7 @@ func admissionsOf(nodes []wire.NodeID, reports []Report) (admissions []catalog.A
 			return nil, &wire.Error{
 				Code:  wire.CodeUnsafe,
 				Cause: errNotWaiting,
-				Detail: "--lost-disk names " + ops.NodePhrase([]wire.NodeID{n}) + ", which does not ask to join: " +
+				Detail: "--lost-disk names " + ops.NodePhrase([]wire.NodeID{n}) + ", which is not asking to join: " +
 					"start it on an empty directory, or name it in --gone if it is gone for good",
 			}
 		}

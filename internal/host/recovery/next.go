@@ -188,7 +188,7 @@ func checkKnown(gone []wire.NodeID, merged *Report) error {
 }
 
 // orLostDisk ends the advice for a node that has not answered.
-const orLostDisk = ", or in --lost-disk what waits on an empty directory"
+const orLostDisk = ", or in --lost-disk the nodes that are waiting with an empty data directory"
 
 // checkCanGiveUp returns the reason why the nodes in gone must not be given up, or nil. It requires
 // that:

@@ -55,7 +55,8 @@ func (r *Record) Begin(now wire.Start) {
 	case last.Generation != now.Generation:
 		*r = Record{} // the directory was emptied and has rejoined
 	case now.Incarnation <= last.Incarnation:
-		r.Revert(fmt.Sprintf("its catalog knows of %d starts, but there were %d", now.Incarnation-1, last.Incarnation))
+		r.Revert(fmt.Sprintf("its catalog records %d starts of the node, "+
+			"but there were %d", now.Incarnation-1, last.Incarnation))
 	case now.Commits < last.Commits:
 		r.Revert(fmt.Sprintf("its log ends at commit %d, but had reached commit %d", now.Commits, last.Commits))
 	default:
@@ -100,10 +101,12 @@ func (r *Record) Check(peer wire.NodeID, seen wire.Start) error {
 
 	switch {
 	case i < 0:
-		r.Revert(fmt.Sprintf("node %d has seen a start number %d that was not made from it", peer, seen.Incarnation))
+		r.Revert(fmt.Sprintf("node %d has seen this node's start number %d, "+
+			"which did not use this directory", peer, seen.Incarnation))
 	case seen.Commits > r.own[i].Commits:
 		r.Revert(
-			fmt.Sprintf("node %d has seen its log at commit %d in start number %d, but here that start ends at commit %d",
+			fmt.Sprintf("node %d has seen this node's log at commit %d during start number %d, "+
+				"but in this directory that run ends at commit %d",
 				peer, seen.Commits, seen.Incarnation, r.own[i].Commits),
 		)
 	}

@@ -136,7 +136,7 @@ func (s *Steward) admit(ctx context.Context, req *admitRequest) error {
 	}
 	return &wire.Error{
 		Code:   wire.CodeOverloaded,
-		Detail: fmt.Sprintf("several data directories join as node %d", req.Node),
+		Detail: fmt.Sprintf("several data directories are trying to join as node %d", req.Node),
 	}
 }
 

@@ -153,7 +153,7 @@ func (a *Admin) handOverName(ctx context.Context, old *catalog.Group, successor 
 		return err
 	}
 	if holder, _ := a.View().NamedGroup(old.PlainName); holder != successor {
-		return conflictError("it has not got the name %q, which another call has changed", old.PlainName)
+		return conflictError("it did not get the name %q, because a concurrent call changed that name", old.PlainName)
 	}
 	return nil
 }

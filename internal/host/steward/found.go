@@ -21,7 +21,7 @@ func (a *Admin) FoundGroup(ctx context.Context, kind string, write func(io.Write
 	if kind == "" {
 		return 0, &wire.Error{
 			Code:   wire.CodeBadRequest,
-			Detail: "a founded group is found again by its kind: give it one of its own in Config.Kinds",
+			Detail: "a founded group is identified by its kind: give it one of its own in Config.Kinds",
 		}
 	}
 	if err := a.checkKind(ctx, kind); err != nil {

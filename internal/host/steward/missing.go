@@ -24,7 +24,7 @@ func (a *Admin) NoteMissing(ctx context.Context, keyspace string, missing []cata
 	for _, m := range missing {
 		// Only a property with advice on how to bring it back (Back) can be recorded as missing.
 		if p := property.Of(keyspace).Find(m.Name); p == nil || p.Back == "" {
-			return badRequest("%.64q is no property that can be missing", m.Name)
+			return badRequest("%.64q is not a property that can be recorded as missing", m.Name)
 		}
 		m.Keyspace = keyspace
 		change.Missing = catalog.WithMissing(change.Missing, m)

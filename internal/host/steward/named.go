@@ -189,7 +189,7 @@ func (a *Admin) DeleteNamedGroup(ctx context.Context, name string) error {
 		return &wire.Error{
 			Code:   wire.CodeConflict,
 			Group:  id,
-			Detail: fmt.Sprintf("it has got the name %q since this call began, and was not deleted", name),
+			Detail: fmt.Sprintf("it was given the name %q after this call began, and was not deleted", name),
 		}
 	}
 	return a.CorrectErrorIfClosed(id, a.DeleteUnnamed(ctx, id, AnyName, Gently))

@@ -31,7 +31,7 @@ import (
 var ErrRebuild = errors.New("its groups cannot be rebuilt")
 
 // ErrNoArchive says that Request.File exists, and is no archive that Save may replace.
-var ErrNoArchive = errors.New("it exists, and is no archive")
+var ErrNoArchive = errors.New("it exists, and is not an archive")
 
 // Request says which folder Save fetches, and where the archive goes.
 type Request struct {

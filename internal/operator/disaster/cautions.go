@@ -35,8 +35,9 @@ func (r *run) noteCautions(ctx context.Context) {
 	// The swap that ends a restore may be in a survivor's log, without being known as committed.
 	for _, k := range st.Keyspaces {
 		if at, _ := serving.StageOf(k); at == stage.Building {
-			r.note(fmt.Sprintf("a restore was building keyspace %s, and a survivor may have its end: "+
-				"that keyspace then gets its real name, and the one that it replaces is called NAME-replaced-GROUP", k.Name))
+			r.note(fmt.Sprintf("a restore was building keyspace %s, and a survivor may have recorded its "+
+				"completion: that keyspace then gets its real name, "+
+				"and the one that it replaces is called NAME-replaced-GROUP", k.Name))
 		}
 	}
 }

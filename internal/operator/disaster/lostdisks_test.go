@@ -276,7 +276,7 @@ func TestOnlyANodeThatWaitsLosesItsDisk(t *testing.T) {
 		s.Kill(3)
 		time.Sleep(5 * time.Second)
 		_, err := disaster.Recover(s.ctx, s.Client(), disaster.Request{LostDisks: nodeIDs{3}})
-		if err == nil || !strings.Contains(err.Error(), "does not ask to join") {
+		if err == nil || !strings.Contains(err.Error(), "is not asking to join") {
 			t.Errorf("a node that is merely down: %v", err)
 		}
 		s.Restart(3)

@@ -15,7 +15,7 @@ import (
 func (b *Bucket) lostReservations(live, later *catalog.View) (changes []lostChange) {
 	revoke := func(name, why string) {
 		changes = append(changes, lostChange{
-			what:     "the end of all certificates of keyspace " + name + ", because " + why,
+			what:     "the revocation of all certificates of keyspace " + name + ", because " + why,
 			keyspace: name,
 			repeat: func(ctx context.Context) error {
 				_, err := ops.RepeatRevocation.Call(ctx, b.cluster, ops.RevocationUpToNow(name))

@@ -41,10 +41,10 @@ type Past struct {
 // not have had, in the end. Nothing has been changed. Options.SavedUsers allows such a restore.
 var (
 	ErrUsersChanged = errors.New("the keyspace's users, roles or Auth switch have changed after that state")
-	ErrUsersUnknown = errors.New("the saved state has users, and nothing tells which of them were still valid " +
+	ErrUsersUnknown = errors.New("the saved state has users, and it is not known which of them were still valid " +
 		"when the keyspace lost its name")
-	ErrUsersNeedKey = errors.New("the backup is encrypted, and only it tells whether the keyspace's users, roles or " +
-		"Auth switch have changed after that state")
+	ErrUsersNeedKey = errors.New("the backup is encrypted, and it must be read to find out whether the keyspace's " +
+		"users, roles or Auth switch have changed after that state")
 )
 
 // checkLastUsers refuses to bring a keyspace back under its free name with outdated users. It may

@@ -18,7 +18,7 @@ import (
 // tenant, as one made from a template does, and then holds data that exists nowhere else.
 
 // needsCatalog is the advice if only an unreadable catalog could show that there is no copy.
-const needsCatalog = "for an encrypted backup, add --identity FILE; any other has lost that catalog"
+const needsCatalog = "if the backup is encrypted, add --identity FILE; otherwise that catalog is lost"
 
 // findCopies adds the keyspaces that hold data of a purged tenant, or may hold some.
 func (s *search) findCopies() {
@@ -126,7 +126,8 @@ func (s *search) findFollowers(ctx context.Context) error {
 		// The list of followers is complete.
 	case s.cluster.Client == nil:
 		s.found.remarks = append(s.found.remarks,
-			"if another cluster has followed this keyspace, it may still have the data: no catalog that can be read tells")
+			"if another cluster has followed this keyspace, it may still have the data: "+
+				"no readable catalog records whether one has")
 	default:
 		s.found.remarks = append(s.found.remarks, UnrecordedFollowers)
 	}

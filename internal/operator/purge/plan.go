@@ -71,7 +71,7 @@ func (p *Plan) selectGroups(ctx context.Context) error {
 	if p.request.Tenant != 0 && len(all) > 0 {
 		// Without a catalog no group would match the tenant, and the purge would seem to succeed.
 		if _, err := p.reader.NewestCatalog(ctx); err != nil {
-			return fmt.Errorf("only the saved catalog tells the tenants apart, and --group needs none: %w", err)
+			return fmt.Errorf("the saved catalog is needed to tell the tenants apart, unless you give --group: %w", err)
 		}
 	}
 

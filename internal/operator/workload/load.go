@@ -19,7 +19,7 @@ import (
 var (
 	// ErrNoQuota means that the load would make a tenant's database grow by more than
 	// Tenant.MaxGrowth.
-	ErrNoQuota = errors.New("the load would write more than it may")
+	ErrNoQuota = errors.New("the load would exceed its write limit")
 	// ErrWrong means that an answer or an event contradicts the acknowledged writes.
 	ErrWrong = errors.New("wrong answer")
 )

@@ -20,7 +20,7 @@ const (
 	maxServers = 3
 )
 
-var errSkipped = errors.New("this name server is being asked already")
+var errSkipped = errors.New("a query to this name server is already in progress")
 
 // lookUp asks the system's resolver for the addresses of host. While that resolver is silent, it
 // also asks the second and the third name server, and returns the first success. Only the system's

@@ -12,7 +12,7 @@ import (
 )
 
 // ErrOvertaken says that a later command of the same pipeline has been admitted already.
-var ErrOvertaken = errors.New("a later command of the same node has overtaken it")
+var ErrOvertaken = errors.New("a later command from the same node has overtaken it")
 
 // Sequencer admits the commands of other nodes' pipelines at a leader. The zero value is ready
 // for use.

@@ -22,7 +22,7 @@ const (
 )
 
 // ErrChunksLost says that a lane has a gap, so that its connection must be replaced.
-var ErrChunksLost = errors.New("a carrier has ended before its bytes were read")
+var ErrChunksLost = errors.New("a carrier connection closed before its data was read")
 
 // Config is what a Sender needs of its transport.
 type Config struct {

@@ -109,7 +109,7 @@ func (b *s3) NoncurrentVersions(ctx context.Context, folder string) iter.Seq2[st
 	}
 }
 
-var errListingStopped = errors.New("the caller wants no more of the listing")
+var errListingStopped = errors.New("the caller has stopped the listing")
 
 // ReadVersion implements storage.Versioner.
 func (b *s3) ReadVersion(ctx context.Context, v storage.Version, offset, length int64) ([]byte, error) {

@@ -90,7 +90,7 @@ func (k *Keeper) handOverTo(ctx context.Context, group *flotilla.Group, to floti
 	k.cfg.Logger.Warn("the leader of group 0 cannot read the standby's source, and hands over to a voter that can",
 		"to", to)
 	if err := group.HandOver(ctx, to); err != nil && !errors.Is(err, context.Canceled) {
-		k.cfg.Logger.Warn("the leader of group 0 could not hand over", "error", err)
+		k.cfg.Logger.Warn("the leader of group 0 could not transfer its leadership", "error", err)
 	}
 }
 

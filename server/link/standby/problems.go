@@ -121,11 +121,13 @@ var (
 	}
 	heldBack = cause{
 		findings.StandbyIncomplete,
-		phrase.Words("the source was rebuilt or restored and has other access rules than the copy, so no copy takes over its quota, settings or access for now"),
+		phrase.Words("the source was rebuilt or restored and has other access rules than the copy, " +
+			"so no copy adopts its quota, settings or access for now"),
 		phrase.Next("held_back", "repeat at the source what it has lost, such as a distrust or a suspension, and then apply the declaration again"),
 	}
 	diverged = cause{text: phrase.Words("the copy has diverged")}
-	replaced = cause{text: phrase.Words("the copy is of an earlier keyspace than the one that the source has under the name")}
+	replaced = cause{text: phrase.Words("the copy is of an earlier keyspace than the one that now has this name at " +
+		"the source")}
 )
 
 // failed returns the cause for work that has failed and will be tried again. work describes it. If

@@ -110,7 +110,7 @@ func (silentNodes) Command(context.Context, string, []byte) ([]byte, error) {
 func TestGuardsWithoutAnAnswer(t *testing.T) {
 	for to, want := range map[string][]string{
 		"/a/":  {"up to 60d"},
-		"/new": {"stays behind", "could not find out"},
+		"/new": {"stays behind", "could not determine"},
 	} {
 		c := settingsChange{was: usualSettings, next: usualSettings}
 		c.next.To, c.next.KeepSeconds = to, 30*daySeconds

@@ -94,7 +94,8 @@ func (x *past) showHistory(q backup.KeyQuery, h *backup.KeyHistory, format histo
 
 	notes := historyNotes(q, h)
 	if end.IsUnconfirmed {
-		notes = append(notes, "the list ends with this backup, at "+formatTime(end.Reach)+"; no cluster has said what came later")
+		notes = append(notes, "the list ends with this backup, at "+formatTime(end.Reach)+"; no cluster could be "+
+			"asked about later changes")
 	}
 	if end.IsEarly && q.Until.IsZero() && x.tenant.IsOwn && x.group == 0 && x.live.Group != 0 && x.live.Group != h.Group {
 		notes = append(notes, x.name+" was restored after the end of this list, and the backup has no base of the result yet")

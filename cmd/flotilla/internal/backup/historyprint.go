@@ -148,7 +148,7 @@ func historyNotes(q backup.KeyQuery, h *backup.KeyHistory) (notes []string) {
 		note = fmt.Sprintf("the key %q did not exist in the listed period", q.Keys.Key)
 	}
 	if !h.Existed && (h.HasRestore || h.Missing != nil) {
-		note += ", unless it came and went in a stretch that the backup lacks"
+		note += ", unless it was created and deleted during a gap in the backup"
 	}
 	if h.Longer != nil {
 		note += fmt.Sprintf("; other keys begin with it, such as %q, and --prefix selects them", h.Longer)

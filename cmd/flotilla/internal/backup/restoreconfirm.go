@@ -66,8 +66,8 @@ func (x *restorer) confirmReplace(what string) error {
 	}
 	// The question may have been open for long, and the answer covers only the costs that it named.
 	if !wasLeaderless && x.isLeaderless() {
-		return fmt.Errorf("nothing was restored, because keyspace %s has lost its leader since the question: "+
-			"look at `flotilla status`, and repeat the command if you still want to", x.name)
+		return fmt.Errorf("nothing was restored, because keyspace %s has lost its leader since you were asked to "+
+			"confirm: look at `flotilla status`, and repeat the command if you still want to", x.name)
 	}
 	return nil
 }

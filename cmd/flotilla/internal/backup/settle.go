@@ -70,7 +70,7 @@ func backupSettle(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 func checkStillListed(ctx context.Context, c connect.Connection, q ops.MissingWritesRequest, shown ops.MissingWritesList) error {
 	now, err := ops.ShowMissingWrites.Call(ctx, c, q)
 	if err == nil && (now.More != shown.More || !slices.Equal(now.Keyspaces, shown.Keyspaces)) {
-		changed := errors.New("nothing was settled, because the list has changed since the question")
+		changed := errors.New("nothing was settled, because the list has changed since you were asked to confirm")
 		return exit.New(exit.Precondition, changed, "repeat the command")
 	}
 	return err

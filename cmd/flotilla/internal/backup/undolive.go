@@ -141,7 +141,8 @@ func (x *undoer) listAlarms(k protocol.KeyspaceStatus) ([]*pb.AlarmMember, error
 		return nil, x.refuseFor(serving.Fenced)
 	case e.Name == "forbidden" && k.State == protocol.GroupSuspended:
 		return nil, exit.Named(exit.Refused, "not_writable",
-			fmt.Errorf("keyspace %s is suspended, and no node has let the undo in: nothing was changed\n%w", x.name, e.Err),
+			fmt.Errorf("keyspace %s is suspended, and no node has accepted the undo: "+
+				"nothing was changed\n%w", x.name, e.Err),
 			"that takes a certificate with the role 'all', an etcd port with TLS or on loopback, and a node of this "+
 				"command's version; or let all clients in first, with 'flotilla keyspace resume "+x.name+"'")
 	}

@@ -73,7 +73,8 @@ func (a *aheadCheck) judge(ctx context.Context, v backup.Verdict, hashed wire.In
 			err = a.askAgain()
 		}
 		if err != nil {
-			v.Err = fmt.Errorf("it goes beyond the compared state, and the cluster cannot be asked again: %w", err)
+			v.Err = fmt.Errorf("it is ahead of the state that was compared, "+
+				"and the cluster cannot be queried again: %w", err)
 			return v
 		}
 	}

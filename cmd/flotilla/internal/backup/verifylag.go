@@ -57,7 +57,7 @@ func (t *verifyTally) lagAfter(v backup.Verdict) lag {
 // the lag is not known. An empty name means all keyspaces.
 func (t *verifyTally) checkLags(name string) {
 	if len(t.running) == 0 && !t.clusterHasAny {
-		t.sh.PrintNotes([]string{"no cluster has said how far this backup is behind, so it may lack later writes"})
+		t.sh.PrintNotes([]string{"no cluster has reported how far this backup is behind, so it may lack later writes"})
 		return
 	}
 	var ids []wire.GroupID

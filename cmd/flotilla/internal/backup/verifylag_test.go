@@ -34,7 +34,7 @@ func TestVerifySaysHowFarTheBackupIsBehind(t *testing.T) {
 		},
 		"a first copy": {backup: &protocol.KeyspaceBackup{BehindSeconds: 61}, says: "1m1s behind"},
 		"no report":    {says: "no leader has said how far the backup of keyspace shop is behind"},
-		"offline":      {offline: true, says: "no cluster has said how far this backup is behind"},
+		"offline":      {offline: true, says: "no cluster has reported how far this backup is behind"},
 	} {
 		var out strings.Builder
 		tally := verifyTally{sh: &shell.Shell{Out: &out, Err: &out}, mode: c.mode, reached: map[wire.GroupID]int64{}}

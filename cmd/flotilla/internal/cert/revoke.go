@@ -231,7 +231,7 @@ func certUnrevoke(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 				return exit.New(
 					exit.Precondition,
 					fmt.Errorf("%s is not revoked", r),
-					"see what is: flotilla cert revoked",
+					"see what is revoked: flotilla cert revoked",
 				)
 			}
 		}

@@ -72,7 +72,8 @@ func forcedRemovalLosses(st client.Status, id wire.NodeID) (lines []string) {
 	}
 	if f, found := survey.DetourThrough(&st, []wire.NodeID{id}); found {
 		lines = append(lines, fmt.Sprintf(
-			"nodes %d and %d lose their detour through node %d, and may then fail each other's keyspaces",
+			"nodes %d and %d lose their detour through node %d, "+
+				"and each may then fail requests for the keyspaces that the other leads",
 			f.From, f.To, id,
 		))
 	}

@@ -53,7 +53,8 @@ func TestForcedRemovalNamesADetour(t *testing.T) {
 	detour := protocol.Finding{Code: findings.PathDetour.Code, From: 1, To: 2}
 	detour.Facts.Subject = 3
 	st := client.Status{Findings: []protocol.Finding{detour}}
-	want := []string{"nodes 1 and 2 lose their detour through node 3, and may then fail each other's keyspaces"}
+	want := []string{"nodes 1 and 2 lose their detour through node 3, " +
+		"and each may then fail requests for the keyspaces that the other leads"}
 	if diff := cmp.Diff(want, forcedRemovalLosses(st, 3)); diff != "" {
 		t.Error(diff)
 	}

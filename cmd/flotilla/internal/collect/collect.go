@@ -325,7 +325,7 @@ func (c collector) download(ctx context.Context, via ops.Sender, q ops.BundleReq
 	// A reply has a Handle as long as more parts follow.
 	for f.Handle != 0 {
 		if len(f.Gzip) == 0 || len(packed) > bundle.MaxCachedBytes {
-			return nil, errors.New("the node sends parts without an end")
+			return nil, errors.New("the node sends empty parts, or too much data")
 		}
 		var err error
 		f, err = c.ask(ctx, via, ops.BundleRequest{

@@ -26,7 +26,7 @@ const CostTimeout = 5 * time.Second
 // UnknownCost returns the cost to show if the real costs could not be measured. The failure does
 // not stop the command, which may be the one that repairs the cluster.
 func UnknownCost(err error) []string {
-	return []string{"could not find out how much this gives up: " + err.Error()}
+	return []string{"could not determine what would be lost: " + err.Error()}
 }
 
 // Costs surveys the cluster, and returns the costs that measure finds in the result.

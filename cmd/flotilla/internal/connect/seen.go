@@ -55,7 +55,8 @@ func checkSameHolders(names []string, before, now map[string]declared.Actual) er
 		if before[name].Tenant != now[name].Tenant {
 			return exit.New(
 				exit.Precondition,
-				fmt.Errorf("keyspace %s was created, deleted or replaced while the question waited: nothing was changed", name),
+				fmt.Errorf("keyspace %s was created, deleted or replaced while the command waited for "+
+					"confirmation: nothing was changed", name),
 				"look at it, and repeat the command if you still want to",
 			)
 		}

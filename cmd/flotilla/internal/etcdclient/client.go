@@ -220,7 +220,7 @@ func (k *Client) probe(ctx context.Context, n *Endpoint) (err error) {
 	// of `flotilla dev`. The revisions and lease ids that the command has seen mean nothing there.
 	id := r.GetHeader().GetClusterId()
 	if k.clusterID != 0 && id != k.clusterID {
-		err := fmt.Errorf("keyspace %s at %s is not the one with which this command began", k.Name, n.Addr)
+		err := fmt.Errorf("keyspace %s at %s is a different keyspace than when this command began", k.Name, n.Addr)
 		return exit.Named(
 			exit.Precondition,
 			"other_keyspace",

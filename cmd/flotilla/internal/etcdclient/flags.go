@@ -189,5 +189,5 @@ func checkHostNamesNoKeyspace(nodes *Nodes, keyspace string) error {
 	label, _, _ := strings.Cut(host, ".")
 	return cmdline.Usagef("add --keyspace %s, or --keyspace %s if that is the name of a node",
 		label, etcd.DefaultKeyspace)(
-		"the host %s may name a keyspace, and this command does not choose by it", host)
+		"the host %s may name a keyspace, but this command does not select keyspaces by host name", host)
 }

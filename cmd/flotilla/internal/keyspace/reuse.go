@@ -50,8 +50,9 @@ func keyspaceReuse(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 			}
 			r.Reusable, r.Revoked = true, !keeps && !reused.IsUnknown
 			if reused.IsUnknown && !keeps {
-				r.Warning = fmt.Sprintf("the cluster has no trace of a keyspace %s, so nothing was revoked: check the name, "+
-					"or revoke its certificates anyway with `flotilla cert revoke keyspace:%[1]s`", r.Name)
+				r.Warning = fmt.Sprintf("the cluster has no record of a keyspace %s, so nothing was revoked: "+
+					"check the name, or revoke its certificates anyway with `flotilla cert revoke "+
+					"keyspace:%[1]s`", r.Name)
 			}
 			return err
 		})

@@ -500,7 +500,7 @@ func keyspaceFacts(
 		if !b.Whole.IsZero() {
 			text += ", last seen whole " + b.Whole.Local().Format(time.DateTime)
 		} else {
-			text += ", not yet seen whole by an audit"
+			text += ", not yet confirmed complete by an audit"
 		}
 		t.Row("backup", strings.TrimSuffix(text+": "+b.Error, ": "))
 	case backupUnknown:

@@ -77,7 +77,7 @@ func TestBackupWithLostObjectsIsNotCurrent(t *testing.T) {
 		false,
 	)
 	got := facts.String()
-	if !strings.Contains(got, "incomplete, has revision 0, not yet seen whole") {
+	if !strings.Contains(got, "incomplete, has revision 0, not yet confirmed complete") {
 		t.Error(got)
 	}
 }

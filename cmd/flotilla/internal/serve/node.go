@@ -151,12 +151,12 @@ func stopNode(n *node.Node, drain time.Duration, signals <-chan os.Signal, log *
 		case <-overdue:
 			return exit.New(
 				exit.Unhealthy,
-				errors.New("the failed node does not close"),
+				errors.New("the failed node cannot be shut down"),
 				"check its disk, then start it again",
 			)
 		case err := <-done:
 			if errors.Is(err, context.DeadlineExceeded) {
-				log.Warn("not everything was finished within the drain timeout", "error", err)
+				log.Warn("some work did not finish within the drain timeout", "error", err)
 				// This is no failure. Acknowledged writes are durable, and the others were refused
 				// or have an unknown outcome.
 				return nil

@@ -184,9 +184,10 @@ func (p *reconciliation) refuseStranger() error {
 	}
 	return refuse(
 		reasonKeyspaceTaken,
-		"an earlier resource of this name was not seen being deleted, and its certificates still open keyspace %s. "+
-			"To keep them, restore that resource's Secret, or have the operator set `reclaim` in the limits of this namespace. "+
-			"To revoke them and retain the data, delete this resource",
+		"an earlier resource of this name disappeared without the controller seeing its deletion, "+
+			"and its certificates still open keyspace %s. To keep them, restore that resource's Secret, "+
+			"or have the operator set `reclaim` in the limits of this namespace. To revoke them and retain the "+
+			"data, delete this resource",
 		main.Keyspace,
 	)
 }

@@ -58,7 +58,7 @@ func (m *merger) checkCutOff(nameOf func(wire.GroupID) string) {
 		}
 		slices.Sort(leaders)
 		m.add(emit.About(node, findings.KeyspaceCutOff,
-			phrase.Of("writes to %s fail at node %d, which has no way to their leaders on %s",
+			phrase.Of("writes to %s fail at node %d, which cannot reach their leaders on %s",
 				phrase.Keyspaces(names), node, phrase.Nodes(slices.Compact(leaders))),
 			phrase.Next("check_network", "send their clients to other nodes, and check the network")))
 	}

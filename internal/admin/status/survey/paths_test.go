@@ -41,7 +41,7 @@ func TestKeyspacesFailWhereTheirLeaderIsOutOfReach(t *testing.T) {
 			texts = append(texts, f.Text)
 		}
 	}
-	want := "writes to keyspace shop fail at node 4, which has no way to their leaders on node 1"
+	want := "writes to keyspace shop fail at node 4, which cannot reach their leaders on node 1"
 	if len(texts) != 1 || texts[0] != want {
 		t.Errorf("the findings are %q, want %q", texts, want)
 	}

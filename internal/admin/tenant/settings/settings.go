@@ -115,7 +115,7 @@ func (scope Scope) Require(name string) (*Setting, error) {
 	if s := scope.Find(name); s != nil {
 		return s, nil
 	}
-	return nil, badRequest("%.40q is no setting here: there are %s", name, strings.Join(scope.names(), ", "))
+	return nil, badRequest("%.40q is not a setting here: the settings are %s", name, strings.Join(scope.names(), ", "))
 }
 
 // Choices returns the names of the settings for a command's help, as in "a, b or c".

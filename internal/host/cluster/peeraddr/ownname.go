@@ -105,11 +105,11 @@ func (k *Keeper) shouldListenOnAll(ctx context.Context, addr string, ip netip.Ad
 	isDialledFromElsewhere := peers.someElsewhere && k.isOwnHost(host)
 	isMeantForOthers := isMachineName || isDialledFromElsewhere
 	if !isMeantForOthers || addr == k.self.Unguarded {
-		k.self.Log.Warn("a name leads to loopback, so only this machine reaches the port",
+		k.self.Log.Warn("a host name resolves to a loopback address, so only this machine reaches the port",
 			"listen", addr, "address", ip.String(), "next", "if others are to reach it, listen at the machine's IP address")
 		return false
 	}
-	k.self.Log.Info("this machine's name leads to loopback, so the port listens on all addresses",
+	k.self.Log.Info("this machine's host name resolves to a loopback address, so the port listens on all addresses",
 		"listen", addr, "address", ip.String())
 	return true
 }

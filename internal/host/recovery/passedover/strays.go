@@ -180,7 +180,7 @@ func (s *Sweeper) judgeOwn(view *catalog.View, h *holding) (verdict, error) {
 		return v, nil
 	}
 	if err := s.SetAsideIfForeign(h.Group); err != nil {
-		return stays, fmt.Errorf("set aside a foreign file in the place of group %d: %w", h.Group, err)
+		return stays, fmt.Errorf("set aside a foreign file at the path of group %d: %w", h.Group, err)
 	}
 	h.files = s.FilesOf(h.Group)
 	return s.judge(view, h), nil
@@ -237,7 +237,7 @@ func (s *Sweeper) setAside(view *catalog.View, strays []holding) error {
 	}
 	for _, h := range strays {
 		if err := s.removeStray(&h); err != nil {
-			return fmt.Errorf("group %d is set aside, but is still in its old place: %w", h.Group, err)
+			return fmt.Errorf("group %d is set aside, but is still at its old path: %w", h.Group, err)
 		}
 	}
 	return nil

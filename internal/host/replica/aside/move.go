@@ -44,7 +44,7 @@ func checkReachable(dataDir string, parts []string) error {
 	for _, part := range parts {
 		path := filepath.Join(dataDir, part)
 		if _, err := os.Stat(path); err != nil && isLink(path) {
-			return fmt.Errorf("%s is a link that leads nowhere: mount its volume, or remove the link: %w", path, err)
+			return fmt.Errorf("%s is a dangling symbolic link: mount its volume, or remove the link: %w", path, err)
 		}
 	}
 	return nil

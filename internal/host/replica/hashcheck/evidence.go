@@ -104,9 +104,9 @@ func markerText(since wire.Index) string { return strconv.FormatUint(uint64(sinc
 func (l *listing) checkCanKeep(g wire.GroupID) error {
 	switch {
 	case slices.Contains(l.groupsWithEvidence, g):
-		return errors.New("the evidence of an earlier case of its group is still here")
+		return errors.New("the evidence of an earlier divergence of its group is still on this node")
 	case l.states >= maxStates:
-		return fmt.Errorf("the node keeps the states of %d other groups", l.states)
+		return fmt.Errorf("the node already keeps the diverged states of %d other groups", l.states)
 	}
 	return nil
 }

@@ -57,7 +57,7 @@ type Keeper struct {
 }
 
 // ErrSlow says that the disk has not answered in time.
-var ErrSlow = errors.New("the data directory has not been listed in time")
+var ErrSlow = errors.New("listing the data directory timed out")
 
 // New returns the Keeper of a data directory. It does not touch the disk.
 func New(cfg Config) *Keeper {

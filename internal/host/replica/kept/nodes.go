@@ -176,7 +176,7 @@ func ListNode(ctx context.Context, nodes Nodes, q ops.AsideQuery) (items []ops.A
 			return items, err
 		}
 		if len(list.Items) == 0 {
-			return items, errors.New("the node's list does not advance")
+			return items, errors.New("the node's listing makes no progress")
 		}
 		q.After = list.Items[len(list.Items)-1].Path
 	}

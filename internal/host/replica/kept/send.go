@@ -165,7 +165,7 @@ func (k *Keeper) Read(_ context.Context, q ops.AsidePartRequest) (ops.AsidePart,
 	case t == nil:
 		return ops.AsidePart{}, refusal("the node has restarted, or the save has paused too long: repeat it")
 	case q.Offset < 0 || q.Offset >= t.bytes:
-		return ops.AsidePart{}, refusal("the save has %d bytes, and none at %d", t.bytes, q.Offset)
+		return ops.AsidePart{}, refusal("the save is %d bytes long, so offset %d is out of range", t.bytes, q.Offset)
 	}
 
 	part := make([]byte, min(ops.AsidePartBytes, t.bytes-q.Offset))

@@ -64,8 +64,9 @@ func (e *ForeignError) IsOfUnknownStart() bool { return e.Owner == "" }
 // Error names both directories.
 func (e *ForeignError) Error() string {
 	if e.IsOfUnknownStart() {
-		return fmt.Sprintf("%s is from a start that its data directory has not had, as a clone's would be "+
-			"(if only the rest of the directory has gone back to an image, remove its file %s)", e.Folder, ProofFile)
+		return fmt.Sprintf("%s was written by a run of the node that this data directory has no record of, "+
+			"so it may come from a clone (if only the rest of the directory was rolled back to a disk image, "+
+			"remove its file %s)", e.Folder, ProofFile)
 	}
 	return fmt.Sprintf("%s belongs to another data directory (%s) than this one (%s)", e.Folder, e.Owner, e.Self)
 }

@@ -126,7 +126,8 @@ func (d *Directory) watchRefusals(ctx context.Context) {
 			refused = 0
 		}
 	}
-	d.Starts.Revert(fmt.Sprintf("most peers know node %d by a data directory that has replaced this one", d.Self))
+	d.Starts.Revert(fmt.Sprintf("most peers report that this data directory of node %d was replaced "+
+		"by another", d.Self))
 }
 
 func (d *Directory) isRefused() bool {

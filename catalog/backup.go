@@ -37,9 +37,9 @@ type Backup struct {
 	// of To. Every keyspace then uploads a new base, which is a full copy.
 	Series uint64 `json:"series,string"`
 	// Timeline is the name of the cluster's folder under To, in 32 hexadecimal digits. Such a
-	// folder holds one history of one cluster. Life is normally empty, and the folder is then named
-	// after the cluster's id. Life is set if the folder of that name already holds another history,
-	// such as that of a lost cluster with the same id.
+	// folder holds one history of one cluster. Timeline is normally empty, and the folder is then
+	// named after the cluster's id. Timeline is set if the folder of that name already holds
+	// another history, such as that of a lost cluster with the same id.
 	Timeline string `max:"text" record:",optional" json:"life,omitzero"`
 	// Continues is the series that has gone to the same folder until this one began, perhaps under
 	// another name such as a symbolic link. Otherwise it is 0, as it is below upgrade level 9.
@@ -71,7 +71,7 @@ func (s *View) Backup() Backup {
 	return Backup{}
 }
 
-// MaxFormerBackups is the number of former places of the backup that the catalog remembers.
+// MaxFormerBackups is the number of former locations of the backup that the catalog remembers.
 const MaxFormerBackups = 16
 
 // FormerBackup has the last settings with which the backup went to a location, before it was moved
@@ -98,7 +98,7 @@ func (s *View) FormerBackups() []FormerBackup {
 	return meta.FormerBackups
 }
 
-// withFormer returns list with an entry for the place of left at its end, as a cluster at that
+// withFormer returns list with an entry for the location of left at its end, as a cluster at that
 // upgrade level stores it.
 func withFormer(list []FormerBackup, left Backup, at Level) []FormerBackup {
 	entry := FormerBackup{
@@ -146,7 +146,7 @@ func (c SetBackup) apply(s *pendingView, _ wire.Term) Result {
 }
 
 // validBackup checks that no group but group 0 has backup settings, and that group 0 has them only
-// if the cluster has reached upgrade level 3. Former places need level 8.
+// if the cluster has reached upgrade level 3. Former locations need level 8.
 func validBackup(s *View) error {
 	for i := range s.Groups {
 		g := &s.Groups[i]

@@ -20,11 +20,11 @@ func TestTheLastLocationsOfTheBackupAreRememberedFromLevel8(t *testing.T) {
 
 		former := c.View().FormerBackups()
 		if len(former) != want {
-			t.Fatalf("at level %d, the former places are %+v", at, former)
+			t.Fatalf("at level %d, the former locations are %+v", at, former)
 		}
 		for i, got := range former {
 			if want := (FormerBackup{To: fmt.Sprint("/place-", i+3), Series: uint64(2*i + 7)}); got != want {
-				t.Errorf("place %d is %+v, want %+v", i, got, want)
+				t.Errorf("location %d is %+v, want %+v", i, got, want)
 			}
 		}
 		wantRoundTrips(t, c, path)
@@ -42,7 +42,7 @@ func TestAFormerLocationKeepsItsSettingsFromLevel9(t *testing.T) {
 		apply(t, c, 1, SetBackup{Backup{To: "/a", Series: 1, KeepSeconds: 600, EverySeconds: 60, Recipients: keys}})
 		apply(t, c, 1, SetBackup{})
 		if got := c.View().FormerBackups(); len(got) != 1 || got[0] != want {
-			t.Errorf("at level %d, the former places are %+v, want %+v", at, got, want)
+			t.Errorf("at level %d, the former locations are %+v, want %+v", at, got, want)
 		}
 		wantRoundTrips(t, c, path)
 	}
@@ -53,7 +53,7 @@ func TestAnotherNameForTheLocationIsNoMove(t *testing.T) {
 	apply(t, c, 1, RaiseLevel{To: level.Version09, Founders: nodes(1, 2, 3)})
 	apply(t, c, 1, SetBackup{Backup{To: "/a", Series: 1}}, SetBackup{Backup{To: "/link", Series: 3, Continues: 1}})
 	if got := c.View().FormerBackups(); len(got) > 0 {
-		t.Errorf("the former places are %+v", got)
+		t.Errorf("the former locations are %+v", got)
 	}
 	wantRoundTrips(t, c, path)
 }

@@ -15,7 +15,7 @@ import (
 //
 // Invariants:
 //   - Tenants is sorted. It is empty exactly if HasAny is set.
-//   - No two records have the same Life, except for 0. Those differ in their Address.
+//   - No two records have the same HistoryHash, except for 0. Those differ in their Address.
 type Follower struct {
 	// HistoryHash is that cluster's View.HistoryHash, or 0 if it has not told it.
 	HistoryHash uint64
@@ -45,7 +45,7 @@ func (s *View) Followers() []Follower {
 	return meta.Followers
 }
 
-// AddFollower is the command that records that a cluster copies the tenant Lineage. Life and
+// AddFollower is the command that records that a cluster copies the tenant Lineage. HistoryHash and
 // Address are those of a Follower. It is never refused for lack of room. It is exported for
 // flotilla's own packages.
 type AddFollower struct {
@@ -107,8 +107,8 @@ func countFollowed(followers []Follower) (n int) {
 	return n
 }
 
-// Orphans returns the tenants that the follower with this life has copied, and that have no live
-// keyspace here any more. It is exported for flotilla's own packages.
+// Orphans returns the tenants that the follower with this history hash has copied, and that have no
+// live keyspace here any more. It is exported for flotilla's own packages.
 func (s *View) Orphans(historyHash uint64) []uint64 {
 	i := s.indexOfFollower(historyHash)
 	if i < 0 {
@@ -123,14 +123,14 @@ func (s *View) Orphans(historyHash uint64) []uint64 {
 	return without(s.Followers()[i].Tenants, func(lineage uint64) bool { return isLive[lineage] })
 }
 
-// indexOfFollower finds no record for the life 0, which several clusters may share.
+// indexOfFollower finds no record for the history hash 0, which several clusters may share.
 func (s *View) indexOfFollower(historyHash uint64) int {
 	return slices.IndexFunc(s.Followers(), func(f Follower) bool { return historyHash != 0 && f.HistoryHash == historyHash })
 }
 
-// ReleaseFollower is the command that records that the follower Life has no data of Tenants left.
-// It counts only for View.Orphans, because any other tenant may have been copied again since the
-// follower has looked. It is exported for flotilla's own packages.
+// ReleaseFollower is the command that records that the follower with this HistoryHash has no data
+// of Tenants left. It counts only for View.Orphans, because any other tenant may have been copied
+// again since the follower has looked. It is exported for flotilla's own packages.
 type ReleaseFollower struct {
 	HistoryHash uint64
 	Tenants     []uint64 `max:"followed"`

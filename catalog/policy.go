@@ -14,7 +14,7 @@ import (
 type Policy struct {
 	// Tenant, unless it is 0, is the keyspace's tenant id.
 	Tenant uint64
-	// Access and GroupSettings count only for a name that is free. Otherwise those of the keyspace
+	// Access and Settings count only for a name that is free. Otherwise those of the keyspace
 	// that has the name are newer, and pass to its successor.
 	Access   Access
 	Settings GroupSettings

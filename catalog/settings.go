@@ -12,8 +12,8 @@ import (
 
 // GroupSettings holds the settings that an operator can change at run time
 // (internal/host/steward/DESIGN.md#zones-and-dead-nodes). Most of them control the placement of
-// replicas. The GroupSettings of group 0 apply to the whole cluster. A keyspace can have
-// GroupSettings of its own, which override the cluster's. A field that is zero counts as not set.
+// replicas. The settings of group 0 apply to the whole cluster. A keyspace can have
+// settings of its own, which override the cluster's. A field that is zero counts as not set.
 //
 // The tags max, binary and record control the stored encoding; see package record.
 type GroupSettings struct {
@@ -91,7 +91,7 @@ func (w GroupSettings) Equal(o GroupSettings) bool {
 		w.MaxRequestBytes == o.MaxRequestBytes
 }
 
-// GroupSettings returns the settings for the whole cluster.
+// ClusterSettings returns the settings for the whole cluster.
 func (s *View) ClusterSettings() GroupSettings {
 	if i, found := s.searchGroup(wire.MetadataGroup); found {
 		return s.Groups[i].Settings

@@ -88,15 +88,15 @@ func (s *View) Standby() Standby {
 }
 
 // HistoryHash returns a number that identifies the history of this catalog, and is never 0. A
-// standby compares it with Standby.Life to notice that its source was rebuilt or restored. It
-// changes whenever the catalog may have lost changes, because it is a hash of three things:
+// standby compares it with Standby.HistoryHash to notice that its source was rebuilt or restored.
+// It changes whenever the catalog may have lost changes, because it is a hash of three things:
 //   - The cluster's id. It differs in a restored cluster.
 //   - The epoch of the last recovery of group 0.
 //   - The generation of the first registered node, which identifies its data directory. A cluster
 //     that was bootstrapped again with the same flags has the same id, but another generation.
 //
-// So the life also changes if the first node gets a new disk, although nothing is lost then. That
-// errs on the safe side.
+// So the history hash also changes if the first node gets a new disk, although nothing is lost
+// then. That errs on the safe side.
 func (s *View) HistoryHash() uint64 {
 	meta, _ := s.FindGroup(wire.MetadataGroup)
 	id := s.Identity.ClusterID

@@ -44,7 +44,7 @@ func TestAccessAndSettingsFollowTheNameAtASwap(t *testing.T) {
 		Unchanged,
 	)
 	if g := group(t, c, 4); g.Settings.ReadReplicas != 1 {
-		t.Errorf("the successor has the wishes %+v", g.Settings)
+		t.Errorf("the successor has the settings %+v", g.Settings)
 	}
 
 	apply(

@@ -14,8 +14,8 @@ import (
 )
 
 // TestDisasters follows docs/disasters.md through two total losses in a row, with the same
-// settings, CA and bucket. The bucket then has three lives of the cluster, and moments of all three
-// must restore exactly: keys, values and their revisions.
+// settings, CA and bucket. The bucket then has three timelines of the cluster, and moments of all
+// three must restore exactly: keys, values and their revisions.
 func TestDisasters(t *testing.T) {
 	ways := map[string]func(*disasters){
 		"cluster": (*disasters).restoreCluster,
@@ -42,7 +42,7 @@ func TestDisasters(t *testing.T) {
 				d.offline("backup", "lives", "--from", d.bucket, "-o", "json"), -1,
 			)
 			if len(timelines) != 3 {
-				t.Fatalf("the bucket has the lives %v, want 3", timelines)
+				t.Fatalf("the bucket has the timelines %v, want 3", timelines)
 			}
 			for timeline := 3; timeline >= 1; timeline-- {
 				d.checkTimeline(timeline, timelines[timeline-1][1])
@@ -131,7 +131,7 @@ func momentsOf(timeline int) []string {
 	return []string{fmt.Sprint(timeline, "-early"), fmt.Sprint(timeline, "-last")}
 }
 
-// writeAndBackUp starts the backup, and records two moments. Each life writes less than the one
+// writeAndBackUp starts the backup, and records two moments. Each timeline writes less than the one
 // before, so old logs are longer.
 func (d *disasters) writeAndBackUp(timeline int) {
 	d.admin("backup", "configure", "--to", d.bucket)
@@ -190,7 +190,7 @@ func (d *disasters) restoreTenants() {
 	}
 }
 
-// checkTimeline restores the tenants at each moment of a life.
+// checkTimeline restores the tenants at each moment of a timeline.
 func (d *disasters) checkTimeline(timeline int, id string) {
 	d.offline("backup", "verify", "--from", d.bucket, "--life", id)
 	for _, moment := range momentsOf(timeline) {

@@ -12,8 +12,8 @@ import (
 )
 
 // The survivor has missed writes and a keyspace, and a recovery that was killed after group 0 has
-// begun a new life in the backup. The commands for one keyspace must then keep those writes, or say
-// where they are.
+// begun a new timeline in the backup. The commands for one keyspace must then keep those writes, or
+// say where they are.
 func TestCommandsForOneKeyspaceFindTheEarlierTimeline(t *testing.T) {
 	d := startDisasters(t)
 	d.admin("backup", "configure", "--to", d.bucket)
@@ -41,7 +41,7 @@ func TestCommandsForOneKeyspaceFindTheEarlierTimeline(t *testing.T) {
 	must(t, err)
 	runUntilKilled(t, crashpoint.RecoverCatalog, crashing, atSurvivor("cluster", "recover", "--gone", "2,3", "--yes"))
 
-	d.eventually(t, "a new life", func() error {
+	d.eventually(t, "a new timeline", func() error {
 		timelines := d.offline("backup", "lives", "--from", d.bucket, "-o", "json")
 		if strings.Count(timelines, `"life"`) != 2 {
 			return errors.New(timelines)

@@ -161,7 +161,7 @@ func newMadeUpDay(l *loss, s3 *oldBucket) *madeUpDay {
 	d.compressor, err = zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest))
 	must(l.t, err)
 
-	// The key of an object is LIFE/keyspaces/NAME/GROUP/KIND-FROM-TO-REVISION-FIRST-LAST.
+	// The key of an object is TIMELINE/keyspaces/NAME/GROUP/KIND-FROM-TO-REVISION-FIRST-LAST.
 	ends := map[string]storedExtent{}
 	for _, key := range d.keys("/keyspaces/") {
 		var timeline, kind string
@@ -227,7 +227,7 @@ func (d *madeUpDay) next(i, puts int) (madeUpSection, error) {
 	return madeUpSection{*e, content.Bytes()}, err
 }
 
-// store puts an object with the sections below the life's folder, and returns its size.
+// store puts an object with the sections below the timeline's folder, and returns its size.
 func (d *madeUpDay) store(key string, sections ...madeUpSection) (int, error) {
 	var object []byte
 	index := storedIndex{Timeline: d.timeline}

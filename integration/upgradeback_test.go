@@ -197,8 +197,8 @@ func (c *testCluster) compactBySetting(t *testing.T, k keyspace) {
 	})
 }
 
-// expectOneTimeline checks that neither the restarts nor the changes of version have begun a life
-// in the backup.
+// expectOneTimeline checks that neither the restarts nor the changes of version have begun a
+// timeline in the backup.
 func (c *testCluster) expectOneTimeline(t *testing.T) {
 	t.Helper()
 	markers, err := os.ReadDir(c.Path("backup/clusters"))

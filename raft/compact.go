@@ -44,10 +44,11 @@ func (c *Core) SnapshotAt(i wire.Index) (wire.Snapshot, error) {
 // returns the last index that is discarded. The host must hold a snapshot that covers i.
 //
 // A leader keeps the entries that a responsive follower has not acknowledged. It discards those up
-// to floor regardless, because a snapshot is cheaper for a follower that is that far behind. The
-// host chooses floor, since only it knows the sizes of log and snapshot. For example, with i = 100
-// and floor = 40, a follower at 70 limits the compaction to 70, and one at 10 limits it to 40.
-func (c *Core) Compact(i, floor wire.Index) wire.Index {
+// to alwaysDrop regardless, because a snapshot is cheaper for a follower that is that far behind.
+// The host chooses alwaysDrop, since only it knows the sizes of log and snapshot. For example, with
+// i = 100 and alwaysDrop = 40, a follower at 70 limits the compaction to 70, and one at 10 limits
+// it to 40.
+func (c *Core) Compact(i, alwaysDrop wire.Index) wire.Index {
 	assert.That(i <= c.apply.applied, "I7: compaction of what is not applied")
 	compacted := c.log.first() - 1
 	if c.err != nil || i <= compacted {
@@ -63,8 +64,8 @@ func (c *Core) Compact(i, floor wire.Index) wire.Index {
 		}
 	}
 
-	// Whatever the followers lack, discard the entries up to floor.
-	upTo = max(upTo, min(i, floor))
+	// Whatever the followers lack, discard the entries up to alwaysDrop.
+	upTo = max(upTo, min(i, alwaysDrop))
 	if upTo <= compacted {
 		return compacted
 	}

@@ -15,8 +15,8 @@ import (
 )
 
 // This file words the next step of the finding data_set_aside. That step is about one folder: save
-// it, look at the copy, and then discard it. No standing proves that the cluster has every write of
-// a folder, so the discard always depends on the save, and never on the standing.
+// it, look at the copy, and then discard it. No status proves that the cluster has every write of
+// a folder, so the discard always depends on the save, and never on the status.
 
 // next returns the step for the folder that has the worst of groups.
 func (r asideReport) next(folders []ops.Aside, groups []keptGroup, blocksRebuild bool) phrase.Step {

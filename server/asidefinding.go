@@ -78,7 +78,7 @@ func (r asideReport) findings(items []ops.Aside, listErr error) []protocol.Findi
 	for _, g := range groups {
 		plain = append(plain, g.AsideGroup)
 	}
-	// The headline has only the worst standing, since the next step is for that one.
+	// The headline has only the worst status, since the next step is for that one.
 	clauses := kept.Explain(plain)
 	headline := slices.Concat(parts, clauses[:min(1, len(clauses))])
 	parts = append(parts, clauses...)
@@ -109,7 +109,7 @@ type keptGroup struct {
 	folder string
 }
 
-// worstOfEach returns each group of the folders once, with its worst standing. The worst groups
+// worstOfEach returns each group of the folders once, with its worst status. The worst groups
 // come first, and the keyspaces among them before the others.
 func worstOfEach(folders []ops.Aside) []keptGroup {
 	// Of equal standings, take that of the newest folder.

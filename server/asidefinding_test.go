@@ -136,7 +136,7 @@ func TestAdviceDiscardsNoFolderThatIsUnread(t *testing.T) {
 	}
 }
 
-// A keyspace also has the standing "replaced" after `keyspace set-aside`.
+// A keyspace also has the status "replaced" after `keyspace set-aside`.
 func TestHeadlineAboutAFolderIsShortAndBlamesNothing(t *testing.T) {
 	folder := asideFolder(1,
 		ops.AsideGroup{ID: 5, Keyspace: "shop", Status: ops.AsideReplaced},

@@ -18,8 +18,8 @@ import (
 	"flotilla"
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/preflight"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/preflight"
 	"flotilla/internal/admin/status/selection"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
@@ -141,7 +141,7 @@ func TestRequestsForOneKeyspaceDoNotGrowWithTheFleet(t *testing.T) {
 				_, _, err := native.ShowKeyspace(ctx, "default")
 				return err
 			},
-			"canvass": func(context.Context) error {
+			"preflight check": func(context.Context) error {
 				return preflight.Check(ctx, native, preflight.Replacement("default"), "default")
 			},
 		}

@@ -42,8 +42,8 @@ func (t *task) groupRecovery(place ops.BackupLocation) recovery.Groups {
 		if starting != nil {
 			return false, starting
 		}
-		// The cluster's own location comes first. If that begins no new life, the backup must still
-		// do so unless the operator has named that same location.
+		// The cluster's own location comes first. If that begins no new timeline, the backup must
+		// still do so unless the operator has named that same location.
 		newTimeline, err := backup.PrepareRecovery(ctx, ops.BackupLocation{}, id, keptUpTo)
 		if newTimeline || err != nil || !place.IsNamed() {
 			return newTimeline, err

@@ -10,8 +10,7 @@ import (
 
 // Unmet lists the groups whose placement falls short, for the cluster's status. Such a group would
 // not survive the loss of a zone, or cannot be placed as its settings ask. A zone is a set of nodes
-// that may fail together. The settings of a group or of the cluster are called GroupSettings in the
-// catalog. Each list of groups is sorted by id.
+// that may fail together. Each list of groups is sorted by id.
 type Unmet struct {
 	// AtRisk lists, for each zone, the groups that would lose their majority if the zone failed. It
 	// is empty unless there are two zones or more.

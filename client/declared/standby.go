@@ -99,7 +99,7 @@ func equalsStored(given, stored catalog.Standby) bool {
 		return false
 	}
 	// Compare the remaining fields. The addresses have just been compared, and a file cannot give
-	// Life, which identifies the source's history.
+	// HistoryHash, which identifies the source's history.
 	given.Of, given.HistoryHash = stored.Of, stored.HistoryHash
 	return given.Equal(stored)
 }
@@ -154,8 +154,9 @@ func (p *Plan) declareStandby(check *checker, comparison ops.StandbyPlan, d *ops
 	}
 
 	change := Change{Field: "standby", From: describeStandby(was), To: describeStandby(comparison.Declared)}
-	// If the declarations differ but their descriptions are equal, they differ only in Life. Life
-	// identifies the source's history, and changes when the source is rebuilt or restored.
+	// If the declarations differ but their descriptions are equal, they differ only in HistoryHash.
+	// HistoryHash identifies the source's history, and changes when the source is rebuilt or
+	// restored.
 	if change.From == change.To {
 		change.To = "the same source, which was rebuilt or restored"
 	}

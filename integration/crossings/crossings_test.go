@@ -30,7 +30,7 @@ var (
 // notDrawn has the reason for each operation that no step carries out.
 var notDrawn = map[*ops.Op]string{
 	ops.JoinToken:           "it needs the CA's key at a node, and only obtains the certificate with which a node then joins",
-	ops.ReviewBackupAt.Op:   "only TestAccidents recovers from a former place of the backup",
+	ops.ReviewBackupAt.Op:   "only TestAccidents recovers from a former location of the backup",
 	ops.RepeatRevocation.Op: "only a revocation that the cluster has lost is repeated, and its effect is that of ops.Revoke at an earlier time",
 }
 

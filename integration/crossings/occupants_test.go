@@ -129,7 +129,7 @@ func (w *crossing) occupy(k *tenant, o *occupant) {
 	k.occupant = o
 	k.previous = nil
 	w.forgetStays(func(s *stay) bool {
-		// A former place of the backup learns nothing of an occupant that returns.
+		// A former location of the backup learns nothing of an occupant that returns.
 		return s.name == k.name && (s.at.IsZero() || s.occupant == o && s.source.URL != w.bucket)
 	})
 	// A revocation may be undone only while the name stays with its tenant.
@@ -377,7 +377,7 @@ const (
 	earlierReturned  = "restores of an earlier tenant under the free name"
 	revocationStayed = "revocations that could not be undone"
 	overriddenByFlag = "restores with --other-tenant"
-	fromFormerPlace  = "restores from a former place"
+	fromFormerPlace  = "restores from a former location"
 	afterMove        = "restores of what only the move has saved"
 	resumedCopy      = "resumed keyspaces"
 	gapAtStandby     = "KNOWN GAP: keys read at a standby that has missed a reuse"

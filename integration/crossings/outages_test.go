@@ -12,7 +12,7 @@ import (
 	"flotilla/server/backup"
 )
 
-// moveBackupTo configures the backup at a place.
+// moveBackupTo configures the backup at a location.
 func (a *accidentSite) moveBackupTo(path string) error {
 	a.addBucket(path)
 	err := a.try(callFor((*client.Client).ConfigureBackup, catalog.Backup{To: path}))

@@ -120,7 +120,7 @@ func (w *crossing) staysOf(k *tenant) []*stay {
 		return nil
 	}
 	return filtered(w.stays, func(s *stay) bool {
-		// Under a free name, a former place would also bring its revocations back.
+		// Under a free name, a former location would also bring its revocations back.
 		return s.name == k.name && s.group != k.group && (k.exists() || s.source.URL == w.bucket)
 	})
 }
@@ -262,10 +262,10 @@ func (w *crossing) awaitInBackup(name string, want map[string]int64) {
 	})
 }
 
-// moveBackup gives the backup a new place, also during an outage. That must get the keyspaces
+// moveBackup gives the backup a new location, also during an outage. That must get the keyspaces
 // which have lost their name and still exist.
 func (w *crossing) moveBackup(*tenant) {
-	// The former place knows the last policy only of the tenants that have left for good.
+	// The former location knows the last policy only of the tenants that have left for good.
 	isSaved := w.isSaved()
 	w.forgetStays(func(s *stay) bool { return !isSaved || s.at.IsZero() || w.tenant(s.name).occupant == s.occupant })
 	immutableKeys := map[*tenant]map[string]int64{}

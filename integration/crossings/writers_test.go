@@ -200,7 +200,7 @@ func (w *crossing) endWithClone(dice *rand.Rand) {
 		clone.Kill(id)
 	}
 	if after := mustValue(backup.Timelines(w.ctx(), w.backupSource().Location)); len(after) != len(timelines) {
-		w.reportFault("the backup has gone from %d lives to %d", len(timelines), len(after))
+		w.reportFault("the backup has gone from %d timelines to %d", len(timelines), len(after))
 	}
 	w.judgeSecondWriter(dice, w.checkWhole)
 }

@@ -120,7 +120,7 @@ type try struct {
 	number   int
 	h        *host
 	command  []byte
-	minIndex kv.Revision // as operation.floor, but when the try was sent
+	minIndex kv.Revision // as operation.minIndex, but when the try was sent
 	// sameHistory reports whether no recovery has discarded history since the try was sent.
 	sameHistory func() bool
 	caller      *int            // identifies the try to s.checks.callers
@@ -589,7 +589,7 @@ func (s *Sim) checkReadAnswer(t *try) {
 	}
 }
 
-// checkRead checks that a read of key is not older than floor.
+// checkRead checks that a read of key is not older than minIndex.
 func (s *Sim) checkRead(g wire.GroupID, key []byte, minIndex kv.Revision, value []byte) {
 	registers := &s.checks.registers[g]
 	item, ok, err := kv.DecodeValue(value)

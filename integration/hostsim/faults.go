@@ -110,9 +110,9 @@ func (s *Sim) probeRead(h *host) {
 	key := s.randomKey()
 	// registers is the checker that records the reads and writes of each key of g.
 	registers := &s.checks.registers[g]
-	// The answer must be at least as new as floor, the latest revision that any client has seen. A
-	// recovery from a lost quorum may discard history while the read is in progress. notForked then
-	// returns false, and the answer is not checked.
+	// The answer must be at least as new as minIndex, the latest revision that any client has seen.
+	// A recovery from a lost quorum may discard history while the read is in progress. notForked
+	// then returns false, and the answer is not checked.
 	minIndex, notForked := registers.MinIndex(key), s.sameHistory(g)
 	s.stats.Reads++
 	s.adminRequest(h, "probe read", func(done func(error)) *multiraft.Call {

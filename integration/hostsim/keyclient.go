@@ -291,9 +291,9 @@ func rangeQuery(revision int64) []byte {
 // readKeyspace reads all keys linearizably, at the current or a recent revision, and checks
 // the reply.
 func (s *Sim) readKeyspace(h *host, then func(error)) {
-	// past is the revision to read, or 0 for the current one. floor is the lowest revision that the
-	// reply may have. A read of the current state must be at least as new as the last acknowledged
-	// revision. A read of a past revision has no such floor.
+	// past is the revision to read, or 0 for the current one. minIndex is the lowest revision that
+	// the reply may have. A read of the current state must be at least as new as the last
+	// acknowledged revision. A read of a past revision has no such minIndex.
 	minIndex, past := s.keyspace.acknowledged, int64(0)
 	if chance(s.rng, 400) {
 		minIndex, past = 0, s.recentRevision()
@@ -308,7 +308,7 @@ func (s *Sim) readKeyspace(h *host, then func(error)) {
 	}, then)
 }
 
-// checkRange checks the reply to rangeQuery(past). Its revision must be at least floor.
+// checkRange checks the reply to rangeQuery(past). Its revision must be at least minIndex.
 func (s *Sim) checkRange(reply []byte, minIndex, past int64) {
 	k := s.keyspace
 	answer, err := mvccwire.ReadAnswer(reply)

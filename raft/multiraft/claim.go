@@ -23,8 +23,8 @@ type tag struct {
 // claim is a forwarded command that its origin looks for among the commands that it applies. It is
 // opened before the command leaves, so the replica cannot apply the command unnoticed.
 //
-// An origin without a replica only keeps the tag and the floor. A replica adopts the claim when it
-// is asked, and looks for the command among its keptResults.
+// An origin without a replica only keeps the tag and the minIndex. A replica adopts the claim when
+// it is asked, and looks for the command among its keptResults.
 type claim struct {
 	tag
 	g *group // nil at an origin without a replica

@@ -163,21 +163,20 @@ func (w *worker) compact(g *group, core *raft.Core, lowSpace bool) {
 		to = min(to, w.beforeTail(s), w.limitForAbsent(g, core), w.limitForReader(g))
 	}
 
-	// minIndex is the last index before the part that may be kept for followers. Entries up to
-	// floor are not kept for any follower. Above floor, keep the entries that the receiver of each
-	// snapshot transfer will need, which follow its minIndex. For example, suppose that the log
-	// could be dropped up to 100, and floor is 40. With a minIndex of 70 it is dropped up to 70,
-	// and with one of 10 up to 40.
-	minIndex := s.log.before(w.followerAllowance(s, lowSpace))
+	// Entries up to alwaysDrop are not kept for any follower. Above it, keep the entries that the
+	// receiver of each snapshot transfer will need, which follow the transfer's minIndex. For
+	// example, suppose that the log could be dropped up to 100, and alwaysDrop is 40. With a
+	// minIndex of 70 it is dropped up to 70, and with one of 10 up to 40.
+	alwaysDrop := s.log.before(w.followerAllowance(s, lowSpace))
 	for _, send := range s.sends {
-		to = min(to, max(send.minIndex, minIndex))
+		to = min(to, max(send.minIndex, alwaysDrop))
 	}
 	// There is nothing to drop if the log already begins after that index.
 	if first, _ := w.e.cfg.Log.Bounds(g.id); to < first {
 		return
 	}
 
-	compacted := core.Compact(to, minIndex)
+	compacted := core.Compact(to, alwaysDrop)
 	s.log.forget(compacted)
 	// The core has kept the entries after compacted for a follower that lacks them. It keeps them
 	// only while that follower responds, so try again later.

@@ -31,7 +31,7 @@ const (
 	opWithdraw   operation = 6 // the tag names a command (withdrawal.go); reply as opChange
 	// These two are asked in remote.go. For opLocate, the tag has only the term in which the origin
 	// has failed, or 0, and the reply is [a committed index, term, [leader]]. For opOutcome, the
-	// tag names a command, and data is [its floor]. The reply is that of opPropose, or
+	// tag names a command, and data is [its minIndex]. The reply is that of opPropose, or
 	// neverAppliedReply.
 	opLocate  operation = 7
 	opOutcome operation = 8

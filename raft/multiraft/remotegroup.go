@@ -133,8 +133,9 @@ func (s *remoteGroups) doubt(g *remoteGroup, l *remoteLeader) {
 	}
 }
 
-// beginAttempt notes that a command is about to be sent to l. It returns the command's floor, and a
-// context that ends when the answer is no longer to be expected. The caller must call endAttempt.
+// beginAttempt notes that a command is about to be sent to l. It returns the command's minIndex,
+// and a context that ends when the answer is no longer to be expected. The caller must call
+// endAttempt.
 func (s *remoteGroups) beginAttempt(g *remoteGroup, l *remoteLeader) (wire.Index, context.Context) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -158,7 +159,8 @@ func (s *remoteGroups) endAttempt(l *remoteLeader, applied Result) {
 	}
 }
 
-// tick forgets the leaders whose floors have grown old, and watches those that do not answer.
+// tick forgets the leaders whose minIndex values have grown old, and watches those that do not
+// answer.
 func (s *remoteGroups) tick() {
 	var probes []func()
 	s.mu.Lock()

@@ -34,7 +34,7 @@ func (c *call) asFollower() (catalog.AddFollower, bool) {
 	view := c.server.host.View()
 	g, _ := view.FindGroup(c.keyspace.id)
 	f := catalog.AddFollower{Lineage: g.LineageID(view.Identity.ClusterID)}
-	// A link that does not tell its cluster's life is recorded by its address.
+	// A link that does not tell its cluster's history hash is recorded by its address.
 	f.HistoryHash, _ = strconv.ParseUint(metadataValue(c.ctx, source.FollowerHeader), 16, 64)
 	f.Address, _, _ = net.SplitHostPort(c.conn.RemoteAddr().String())
 	// A copy within this cluster records its source itself.

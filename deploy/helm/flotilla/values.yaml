@@ -16,7 +16,7 @@ imagePullSecrets: []
 # Whatever this value, the first pod of 0.11 finalizes level 9, which ends the way back to 0.8. Pods older than 0.9 must get 0.9 first.
 upgradeLevel: 0
 
-# The step to take after the loss of most volumes ("recover") or of all ("restore --from=PLACE"), with its flags. Without --confirm=TIME it
+# The step to take after the loss of most volumes ("recover") or of all ("restore --from=LOCATION"), with its flags. Without --confirm=TIME it
 # only shows a plan. A confirmation counts once, and for an hour. See docs/reference/helm.md#disasters.
 # The value is a command line of `flotilla kubernetes`, split at spaces. With --set, write a comma as \,
 # The job has the nodes' extra volumes, variables and memory limit. A failed one stays for ten minutes, and a restore holds the first claim meanwhile.

@@ -9,12 +9,12 @@ import (
 
 // Registers checks that the operations on each key of one group are linearizable. Revisions give
 // the order of the writes, so one rule is enough: no answer may be older than the operation's
-// floor. The floor is the latest revision of the key that any client had seen when the
+// minIndex. The minIndex is the latest revision of the key that any client had seen when the
 // operation began.
 //
-// Put and Removed record what the log has really done to a key. A client calls Floor when it begins
-// an operation, and passes the result with the answer to Wrote, Found or NotFound. Those check the
-// answer, and raise the key's floor.
+// Put and Removed record what the log has really done to a key. A client calls MinIndex when it
+// begins an operation, and passes the result with the answer to Wrote, Found or NotFound. Those
+// check the answer, and raise the key's minIndex.
 type Registers struct {
 	keys map[string]*register
 }
@@ -59,12 +59,12 @@ func (c *Registers) Removed(key []byte, at kv.Revision) {
 	r.versions = append(r.versions, version{revision: at, absent: true})
 }
 
-// MinIndex returns the latest revision of key that any client has seen. It is the floor for an
+// MinIndex returns the latest revision of key that any client has seen. It is the minIndex for an
 // operation that begins now.
 func (c *Registers) MinIndex(key []byte) kv.Revision { return c.key(key).minIndex }
 
-// Wrote checks the answer to a write that took effect at revision. floor is the key's floor when
-// the write began.
+// Wrote checks the answer to a write that took effect at revision. minIndex is the key's minIndex
+// when the write began.
 func (c *Registers) Wrote(key []byte, minIndex, revision kv.Revision) error {
 	r := c.key(key)
 	if i := r.find(revision); i < 0 {
@@ -92,7 +92,8 @@ func (c *Registers) Found(key []byte, minIndex, revision kv.Revision, value []by
 	return nil
 }
 
-// NotFound checks that a key which was found absent has been absent at some revision from floor on.
+// NotFound checks that a key which was found absent has been absent at some revision from minIndex
+// on.
 func (c *Registers) NotFound(key []byte, minIndex kv.Revision) error {
 	r := c.key(key)
 	for i := r.indexFrom(minIndex); i < len(r.versions); i++ {

@@ -141,7 +141,7 @@ func (r *Revisions) CheckCompacted(revision int64) error {
 }
 
 // Read checks the result of reading all keys at a revision. got must have exactly the keys that
-// existed then, sorted, each with its last write. floor is the oldest revision that the read may
+// existed then, sorted, each with its last write. minIndex is the oldest revision that the read may
 // return without being stale.
 func (r *Revisions) Read(minIndex, revision int64, got []Write) error {
 	if revision < minIndex || revision > r.Now() {

@@ -200,7 +200,7 @@ func (r *round) checkTenant(k *tenant) error {
 // stand in for another that is still missing.
 func (r *round) restoreKeyspace(keyspace string) {
 	r.judge.expectData(keyspace)
-	r.admin("keyspace", "restore", keyspace, "--from", r.bucket, "--life", r.life, "--yes")
+	r.admin("keyspace", "restore", keyspace, "--from", r.bucket, "--life", r.timeline, "--yes")
 	for _, k := range r.tenants {
 		if len(k.keyspaces) > 1 && slices.Contains(k.keyspaces, keyspace) {
 			r.must(r.checkTenant(k))
@@ -211,7 +211,7 @@ func (r *round) restoreKeyspace(keyspace string) {
 func (r *round) restoreCluster() {
 	r.wipeNode(testbed.Restored)
 	r.judge.expectData(r.keyspaces()...)
-	_, err := r.cluster.Run(r.ctx, "cluster", "restore", "--from", r.bucket, "--life", r.life,
+	_, err := r.cluster.Run(r.ctx, "cluster", "restore", "--from", r.bucket, "--life", r.timeline,
 		"--node-id", "1", "--data", r.node.Data, "--tls-dir", r.node.TLSDir, "--listen", r.node.Peer)
 	r.must(err)
 	r.startNode()

@@ -40,8 +40,8 @@ type site struct {
 	// operator has the administrator's certificate, and nodeCAs verify the node.
 	operator client
 	nodeCAs  *x509.CertPool
-	// bucket has flotilla's backup, and life is the id of the cluster's life in it.
-	bucket, life string
+	// bucket has flotilla's backup, and timeline is the id of the cluster's timeline in it.
+	bucket, timeline string
 	// saved is the backup of Kubernetes.
 	saved []object
 
@@ -87,9 +87,11 @@ func (s *site) setUp(name, dir string) {
 	s.writeData()
 	s.admin("backup", "configure", "--to", s.bucket)
 	s.admin("backup", "verify", "--latest") // it waits for the first bases
-	var only struct{ Life string }
+	var only struct {
+		Timeline string `json:"life"`
+	}
 	s.must(json.Unmarshal([]byte(s.admin("backup", "lives", "-o", "json")), &only))
-	s.life = only.Life
+	s.timeline = only.Timeline
 	s.must(s.node.Stop(s.ctx))
 	s.copyDir(s.node.Data, s.node.Data+".before")
 	s.copyDir(s.bucket, s.bucket+".before")

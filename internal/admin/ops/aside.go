@@ -73,7 +73,7 @@ type Aside struct {
 	// Stamp is the time of its last change, in Unix nanoseconds. A path may be used again after a
 	// discard, so a discard names the Stamp too.
 	Stamp int64 `max:"any"`
-	// Groups are the groups whose data it has, those with the worst Standing first. A reply to a
+	// Groups are the groups whose data it has, those with the worst Status first. A reply to a
 	// client leaves the last ones out if they do not fit, and Omitted counts them.
 	Groups  []AsideGroup `max:"groups"`
 	Omitted int
@@ -96,7 +96,7 @@ type AsideGroup struct {
 // says that the cluster has all of that data, because no node can prove it.
 type AsideStatus string
 
-// The values of Standing, the worst first.
+// The values of AsideStatus, the worst first.
 const (
 	// AsideUnknown means that the cluster has never known the group.
 	AsideUnknown AsideStatus = "unknown"

@@ -55,7 +55,7 @@ func finishText(q FinishRequest) (keyspace, target string) {
 	return q.Keyspace, textIf(q.Force, "--force")
 }
 
-// timelinesText describes a request to settle lives of the backup.
+// timelinesText describes a request to settle timelines of the backup.
 func timelinesText(q Timelines) (keyspace, target string) { return "", strings.Join(q.IDs, ",") }
 
 // savedGroupText describes a request to restore a group.

@@ -8,7 +8,7 @@ type BackupLocation struct {
 	Region   string `max:"text"`
 	// Credentials is the path of a file, or a keyword. No secret is sent.
 	Credentials string `max:"text"`
-	// Timelines are the cluster's lives as the command sees them there. One name can lead to
+	// Timelines are the cluster's timelines as the command sees them there. One name can lead to
 	// different directories at two machines, and two names to one, so a node recognizes the
 	// location by these.
 	Timelines []SeenTimeline `max:"groups"`
@@ -20,7 +20,7 @@ type SeenTimeline struct {
 	Began, Last int64
 }
 
-// ReviewBackupAt is ReviewBackup of all that recoveries have lost, at a given place. It is a
+// ReviewBackupAt is ReviewBackup of all that recoveries have lost, at a given location. It is a
 // command of its own because only an administrator may make a node read a location.
 var ReviewBackupAt = NewCommand[BackupLocation, BackupReview](Op{
 	Name:   "backup review --from",

@@ -4,7 +4,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ShowHeartbeat has a node read the heartbeat in the backup. The zero place means the cluster's
+// ShowHeartbeat has a node read the heartbeat in the backup. The zero location means the cluster's
 // own. It needs no leader of group 0.
 var ShowHeartbeat = NewCommand[BackupLocation, Heartbeat](Op{
 	Name:   "backup heartbeat",

@@ -28,7 +28,7 @@ type BackupChange struct {
 	Force bool `json:"force,omitzero"`
 }
 
-// LocationOf returns the request of ShowLastSettings for the place of b.
+// LocationOf returns the request of ShowLastSettings for the location of b.
 func LocationOf(b catalog.Backup) BackupLocation {
 	return BackupLocation{URL: b.To, Endpoint: b.Endpoint, Region: b.Region, Credentials: b.Credentials}
 }
@@ -49,7 +49,7 @@ type LastSettings struct {
 	GoesOn bool
 	// IsInherited says that this cluster was restored, and has yet to get its backup back.
 	IsInherited bool
-	// LatestWasEncrypted is about the cluster's latest backup at any place, also one that has
+	// LatestWasEncrypted is about the cluster's latest backup at any location, also one that has
 	// stopped, or that a restore has left out.
 	LatestWasEncrypted bool
 }

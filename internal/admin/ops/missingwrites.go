@@ -53,7 +53,7 @@ type MissingWritesRequest struct {
 	Group          wire.GroupID
 	Revision, Time int64
 	// Location is where that state was read, or "" for the backup's present location. A timeline
-	// may have the same id at several places.
+	// may have the same id at several locations.
 	Location string `max:"text"`
 }
 
@@ -93,8 +93,8 @@ type MissingWrites struct {
 	Superseded wire.GroupID `json:"superseded_group,omitzero"`
 	// Uncertain says that the cluster cannot prove to have the writes, but has no proof of a loss.
 	Uncertain bool `json:"uncertain,omitzero"`
-	// Moved says that the backup has gone on at Place, in a history that the cluster has lost. The
-	// nodes have not read that location.
+	// Moved says that the backup has gone on at Location, in a history that the cluster has lost.
+	// The nodes have not read that location.
 	Moved bool `json:"moved,omitzero"`
 }
 
@@ -106,7 +106,7 @@ func (k MissingWrites) Command() textutil.Command {
 		command = textutil.Command{"flotilla", "backup", "list"}
 	} else if k.Keyspace == "" {
 		command = textutil.Command{"flotilla", "cluster", "restore"}
-		k.Location = cmp.Or(k.Location, "PLACE") // that command asks no node where the backup is
+		k.Location = cmp.Or(k.Location, "LOCATION") // that command asks no node where the backup is
 	}
 	if k.Location != "" {
 		command = append(command, "--from", k.Location)
@@ -159,7 +159,7 @@ type FormerLocation struct{ Location, Endpoint string }
 type LeftTimelines struct {
 	Timelines []LeftTimeline
 	// KnowsAllLocations says that the backup has had no other locations. HasListed says that the
-	// present place has answered, or that there is none.
+	// present location has answered, or that there is none.
 	KnowsAllLocations, HasListed bool
 }
 

@@ -5,7 +5,7 @@ package ops
 const MaxPastNames = 256
 
 // ShowPast reports which of the given unused names once belonged to a keyspace with data, so that
-// `flotilla apply` does not create an empty keyspace in its location
+// `flotilla apply` does not create an empty keyspace in its place
 // (client/declared/DESIGN.md#declared-keyspaces).
 var ShowPast = NewCommand[PastRequest, Pasts](Op{
 	Name:   "keyspace past",

@@ -31,7 +31,7 @@ type Remains struct {
 
 // StillListing is the error of a node that could not list the backup's objects within the time of
 // one request. The node goes on listing for some seconds, so the same request gets further when it
-// is sent again. Place is the backup's location.
+// is sent again. Location is where the backup is.
 type StillListing struct {
 	Node     wire.NodeID
 	Location string
@@ -133,7 +133,7 @@ var (
 		Audit:  Quiet,
 		Traits: LongTimeout,
 	})
-	// SettleBackup records that some lives need no more attention. The changes in them that a
+	// SettleBackup records that some timelines need no more attention. The changes in them that a
 	// recovery had lost are restored, or were reported to the operator.
 	SettleBackup = NewCommand[Timelines, None](Op{
 		Name:   "backup settle",

@@ -70,8 +70,8 @@ type IssuersRequest struct {
 
 // StandbyPlan says what a cluster still has to do to match a declaration.
 type StandbyPlan struct {
-	// Declared is the declaration as it would be stored. Its Life identifies the source's present
-	// history, as in Site. It is zero if there is no declaration.
+	// Declared is the declaration as it would be stored. Its HistoryHash identifies the source's
+	// present history, as in Site. It is zero if there is no declaration.
 	Declared catalog.Standby
 	// Failure says why the source cannot be read. If it is set, only Adopts and Fences follow.
 	Failure string
@@ -106,7 +106,7 @@ const SiteMethod = "/flotilla.Site/Describe"
 const OrphansMethod = "/flotilla.Site/SettleOrphans"
 
 // Orphans are the lineages of tenants that a source has deleted, and that the standby with this
-// Life has copied.
+// HistoryHash has copied.
 type Orphans struct {
 	HistoryHash uint64
 	Tenants     []uint64 `max:"followed"`

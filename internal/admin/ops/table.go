@@ -170,7 +170,7 @@ type AccessSummary struct {
 	// AuthOn and AuthOff say whether the keyspace requires logins. Both are false if the keyspace
 	// has not answered.
 	AuthOn, AuthOff bool
-	// Unused is always empty. It keeps its location in the record, which is an array.
+	// Unused is always empty. It keeps its place in the record, which is an array.
 	Unused string `cut:"text"`
 }
 

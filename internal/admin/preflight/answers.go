@@ -11,7 +11,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Asker makes a canvass. *client.Client implements it.
+// Asker makes a preflight check. *client.Client implements it.
 type Asker interface {
 	Preflight(context.Context) Answers
 }

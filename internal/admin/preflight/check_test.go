@@ -56,7 +56,7 @@ func TestAPreflightOfNamesTakesWholeReportsIfTheNodesDisagree(t *testing.T) {
 	} {
 		err := Check(t.Context(), &c.asker, Replacement("a"), "a")
 		if (err != nil) != c.refuses || c.asker.wholeOf != c.wholeOf {
-			t.Errorf("%s: %d canvasses for whole reports end with %v", name, c.asker.wholeOf, err)
+			t.Errorf("%s: %d preflight checks for whole reports end with %v", name, c.asker.wholeOf, err)
 		}
 	}
 }

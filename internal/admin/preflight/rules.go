@@ -8,7 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Rule judges a canvass. It returns a *Refusal, or nil if the command may go on.
+// Rule judges the answers to a preflight check. It returns a *Refusal, or nil if the command may go
+// on.
 type Rule func(Answers) error
 
 // repairOrStop is what an operator can do about a node that runs and is cut off.

@@ -1,5 +1,5 @@
 // Package keydigest stands in for the public keys of a backup where they are only compared. A key
-// may have 2,000 characters, and the catalog remembers the keys of 16 former places.
+// may have 2,000 characters, and the catalog remembers the keys of 16 former locations.
 package keydigest
 
 import (

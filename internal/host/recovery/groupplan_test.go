@@ -237,7 +237,7 @@ func TestWhichGroupsANodeRecovers(t *testing.T) {
 				t.Errorf("%s: the keyspace goes on at revision %d", name, fields[1])
 			}
 			if len(reply.Groups) != 3 || newTimelines != c.newTimelines {
-				t.Errorf("%s: %d groups, and %d new lives of the backup", name, len(reply.Groups), newTimelines)
+				t.Errorf("%s: %d groups, and %d new timelines of the backup", name, len(reply.Groups), newTimelines)
 			}
 		})
 	}

@@ -122,7 +122,7 @@ func (gs Groups) protectBackup(ctx context.Context, plans []*groupPlan, withoutB
 			// There is nothing to protect.
 		default:
 			// Keep the backup from being superseded.
-			if !prepared { // One new life serves all groups, and so does one failure.
+			if !prepared { // One new timeline serves all groups, and so does one failure.
 				newTimeline, prepareErr = gs.PrepareBackup(ctx, p.Group, p.KeptUpTo)
 				prepared = newTimeline || prepareErr != nil
 			}

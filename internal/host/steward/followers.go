@@ -16,9 +16,9 @@ func (a *Admin) AddFollower(ctx context.Context, f catalog.AddFollower) error {
 	return a.decideAndPropose(ctx, func(*catalog.View) (catalog.Change, error) { return f, nil })
 }
 
-// ReleaseFollower records that the follower with this life has no data of the tenants erased. It
-// returns the deleted tenants that were recorded for it before. It is exported for flotilla's own
-// packages.
+// ReleaseFollower records that the follower with this history hash has no data of the tenants
+// erased. It returns the deleted tenants that were recorded for it before. It is exported for
+// flotilla's own packages.
 func (a *Admin) ReleaseFollower(ctx context.Context, historyHash uint64, erased []uint64) (orphans []uint64, _ error) {
 	err := a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) {
 		orphans = v.Orphans(historyHash)

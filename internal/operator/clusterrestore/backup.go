@@ -21,7 +21,7 @@ import (
 // been opened.
 //
 // A backup can hold several timelines, which are separate histories of a cluster. Log positions of
-// different lives cannot be compared, so all sources must belong to one timeline. The other
+// different timelines cannot be compared, so all sources must belong to one timeline. The other
 // timelines matter only for their revisions: clients may have seen those, so a restored keyspace
 // must continue above them. s.history collects the revisions, and s.notes the remarks for the
 // operator.
@@ -47,9 +47,9 @@ func (s *sources) addConfiguredBackup(ctx context.Context, q *Request) error {
 	return fmt.Errorf("%w: %s: %w", ErrBackup, b.To, err)
 }
 
-// addBackup adds the backup at place, a URL or a directory, as a source. The request may choose a
-// timeline, through the field Life or Cluster of q.Backup. Otherwise addBackup uses the timeline
-// that the other sources belong to, and refuses if a later timeline exists.
+// addBackup adds the backup at location, a URL or a directory, as a source. The request may choose
+// a timeline, through the field Timeline or Cluster of q.Backup. Otherwise addBackup uses the
+// timeline that the other sources belong to, and refuses if a later timeline exists.
 func (s *sources) addBackup(ctx context.Context, q *Request, location string) (err error) {
 	access := q.Backup
 	access.URL = location
@@ -124,7 +124,7 @@ func (s *sources) timelineOfOpenSources() string {
 }
 
 // laterTimelines returns the timelines that may continue the timeline own: they began after it, and
-// have the same cluster name or id. lives is sorted oldest first.
+// have the same cluster name or id. timelines is sorted oldest first.
 func laterTimelines(timelines []backup.Timeline, own string) []backup.Timeline {
 	i := slices.IndexFunc(timelines, func(l backup.Timeline) bool { return l.ID == own })
 	if i < 0 {

@@ -86,7 +86,7 @@ type Result struct {
 	// Cluster is the name of the lost cluster, and Nodes are its members.
 	Cluster string
 	Nodes   []catalog.Node
-	// Backup and Life say which backup was read. They are empty if none was.
+	// Backup and Timeline say which backup was read. They are empty if none was.
 	Backup, Timeline string
 	// BackupFlags are the flags with which "flotilla backup configure" starts the lost cluster's
 	// backup again. They are empty if the cluster had no backup.

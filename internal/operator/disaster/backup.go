@@ -23,7 +23,7 @@ import (
 // BackupOptions configure how `flotilla cluster recover` reads the cluster's backup.
 type BackupOptions struct {
 	// Source gives the backup's location and private keys. If it has no URL, the location is taken
-	// from the cluster's settings. Its fields Cluster and Life are ignored.
+	// from the cluster's settings. Its fields Cluster and Timeline are ignored.
 	Source backup.Source
 	// Timeout and WithoutBackup must have the same values as in the recovery's Request. Timeout
 	// limits each call to the cluster.
@@ -40,8 +40,8 @@ type BackupOptions struct {
 // copies can be restored, and Restore restores them. Both report through the group: they set Done
 // if nothing is left to do, or Problem if the operator must act.
 //
-// A "life" is one history of the cluster in the bucket. Different groups may come from
-// different lives.
+// A timeline is one history of the cluster in the bucket. Different groups may come from
+// different timelines.
 type Bucket struct {
 	cluster *client.Client
 	options BackupOptions

@@ -195,7 +195,7 @@ func TestAResumedRecoveryNeedsTheKeyToo(t *testing.T) {
 		c.loseOthers()
 		_, err := ops.Recover.Call(t.Context(), c.admin, ops.LostNodes{Nodes: []flotilla.NodeID{2, 3}})
 		testenv.Must(t, err)
-		c.wait(30) // The backup begins a new life.
+		c.wait(30) // The backup begins a new timeline.
 		c.expectRefusal(disaster.BackupOptions{}, "--identity", "--without-backup")
 
 		result, err := c.recover(t.Context(), disaster.BackupOptions{WithoutBackup: true}, false)
@@ -296,7 +296,7 @@ func TestGoingOnWithoutTheBackupLeavesItAsItIs(t *testing.T) {
 				testenv.Must(t, err)
 				defer s.Close()
 				if s.Revision != 3 || c.Node(1).Host.View().Backup().Timeline == "" {
-					t.Errorf("the first life has revision %d, and the present one is %q",
+					t.Errorf("the first timeline has revision %d, and the present one is %q",
 						s.Revision, c.Node(1).Host.View().Backup().Timeline)
 				}
 			})
@@ -404,7 +404,7 @@ func TestATimelineThatBeganDuringAnOutageIsListedBeforeItHasObjects(t *testing.T
 		testenv.Must(t, err)
 		defer r.Close()
 		if r.Timeline() != timeline {
-			t.Errorf("the latest life is %s, and the cluster ships to %s", r.Timeline(), timeline)
+			t.Errorf("the latest timeline is %s, and the cluster ships to %s", r.Timeline(), timeline)
 		}
 	})
 }

@@ -153,7 +153,7 @@ func TestARestoreAfterARecoveryGivesNoKeyspaceThatHadALaterNamesake(t *testing.T
 		})
 		_, err := s.recoverWithBucket(q)
 		testenv.Must(t, err)
-		time.Sleep(2 * time.Minute) // the first shop is uploaded to the new life
+		time.Sleep(2 * time.Minute) // the first shop is uploaded to the new timeline
 
 		settings, err := s.Client().BackupSettings(s.ctx)
 		testenv.Must(t, err)

@@ -31,7 +31,7 @@
 //	minlevel.go    step 3
 //	passover.go  setting aside the replicas that are passed over, before step 6 (internal/host/recovery/DESIGN.md#passed-over-replicas)
 //	backup.go   restoring the groups whose backup is newer than their survivors
-//	namedlocation.go  having the nodes compare the place that --from names
+//	namedlocation.go  having the nodes compare the location that --from names
 //	repeat.go   repeating those restores if they lose their connection
 //	backupcatalog.go  step 4: comparing the recovered catalog with a later one in the backup
 //	reservations.go   step 4: revoking the names whose reservations that catalog alone has

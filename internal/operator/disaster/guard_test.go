@@ -78,7 +78,7 @@ func TestARecoveryAsksAgainAfterTheConfirmation(t *testing.T) {
 }
 
 // comingBack calls wake when the order to recover is about to be sent, which is after the last
-// canvass.
+// preflight check.
 type comingBack struct {
 	disaster.Cluster
 	wake func()

@@ -15,7 +15,7 @@ import (
 // The nodes compare the backup with the survivors, and the command downloads from it. If the
 // operator names a location (--from), both must read that one. This file describes it to the nodes.
 
-// locateBackup sets r.place. A location that cannot be read refuses the recovery, because it may
+// locateBackup sets r.location. A location that cannot be read refuses the recovery, because it may
 // have writes that the survivors lack.
 func (r *run) locateBackup(ctx context.Context) (err error) {
 	if r.request.Backup == nil {
@@ -48,7 +48,7 @@ func (b *Bucket) Locate(ctx context.Context) (ops.BackupLocation, error) {
 		return ops.BackupLocation{}, err
 	}
 	if named.URL == own.To && named.Endpoint == own.Endpoint {
-		return ops.BackupLocation{}, nil // The nodes compare their own place anyway.
+		return ops.BackupLocation{}, nil // The nodes compare their own location anyway.
 	}
 
 	seen, err := b.ownTimelines(ctx, status.ClusterID)

@@ -82,7 +82,7 @@ func (s *site) recoverWithBucket(q disaster.Request) (disaster.Result, error) {
 	return disaster.Recover(s.ctx, admin, q)
 }
 
-// restoreFromTimeline is `keyspace restore NAME --life LIFE --as new`.
+// restoreFromTimeline is `keyspace restore NAME --life ID --as new`.
 func (s *site) restoreFromTimeline(name, timeline string) {
 	admin := s.Client()
 	settings, err := admin.BackupSettings(s.ctx)

@@ -141,7 +141,7 @@ func (r *Release) findGone(ctx context.Context, podRoster *roster) (gone []wire.
 	if !slices.Contains(empty, wire.NoNode) {
 		return nil, &RefusalError{
 			"no pod has data, so there is nothing to recover from",
-			"restore the backup: set the value 'disaster' to 'restore --from=PLACE'",
+			"restore the backup: set the value 'disaster' to 'restore --from=LOCATION'",
 		}
 	}
 
@@ -482,8 +482,8 @@ func (r *Release) resumeBackup(ctx context.Context, pods int, b catalog.Backup) 
 	if present, err := nodes.BackupSettings(ctx); err != nil || !present.IsZero() {
 		return err
 	}
-	// Series and Life name the old backup's place in the bucket. Clear them, so that new ones are
-	// chosen. The old folder belongs to the lost cluster, whose objects must stay as they are.
+	// Series and Timeline name the old backup's folder in the bucket. Clear them, so that new ones
+	// are chosen. The old folder belongs to the lost cluster, whose objects must stay as they are.
 	b.Series, b.Timeline = 0, ""
 	err = nodes.ConfigureBackup(ctx, b)
 	if err == nil {

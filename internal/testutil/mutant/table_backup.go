@@ -65,7 +65,7 @@ var backupFaults = []Mutant{
 	},
 	{
 		Name:   "stale-replica-shipped",
-		Breaks: "a replica without a quorum gives a new life of the backup its first base",
+		Breaks: "a replica without a quorum gives a new timeline of the backup its first base",
 		Killer: "server/backup TestBackupIsComparedWithTheSurvivor",
 		Edits: []Edit{{
 			"server/backup/internal/ship/pack.go",
@@ -162,7 +162,7 @@ var backupFaults = []Mutant{
 	},
 	{
 		Name:   "highest-id-holds-the-name",
-		Breaks: "a restore takes the group with the highest id for the last holder of a name",
+		Breaks: "a restore takes the group with the highest id for the last owner of a name",
 		Killer: "server/backup TestNameBelongsToTheGroupThatHasGotItLast",
 		Edits: []Edit{{
 			"server/backup/internal/contents/nameowners.go",

@@ -60,7 +60,7 @@ var bucketFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "floor-above-pack", Breaks: "the floor passes a pack that is not sorted",
+		Name: "floor-above-pack", Breaks: "the sorted-up-to mark passes a pack that is not sorted",
 		Killer: "server/backup TestSortedUpToStaysBelowAPackThatIsNotSorted",
 		Edits: []Edit{{
 			"server/backup/internal/local/targetwrites.go",

@@ -30,7 +30,7 @@ func TestSpellingsOfALocation(t *testing.T) {
 			rowOf[location] = row
 		}
 		if len(rowOf) != row+1 {
-			t.Fatalf("%q are not one place: %v", spellings, rowOf)
+			t.Fatalf("%q are not one location: %v", spellings, rowOf)
 		}
 	}
 }

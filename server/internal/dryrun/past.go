@@ -104,7 +104,7 @@ func recordedPasts(v *catalog.View) map[string]ops.PastKeyspace {
 			pasts[m.Keyspace] = ops.PastKeyspace{
 				Name:    m.Keyspace,
 				Known:   "the restore of the cluster has left it out",
-				Restore: "flotilla keyspace restore " + m.Keyspace + " --from PLACE",
+				Restore: "flotilla keyspace restore " + m.Keyspace + " --from LOCATION",
 			}
 		}
 	}

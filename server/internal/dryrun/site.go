@@ -34,7 +34,7 @@ func Site(ctx context.Context, host *flotilla.Host, port ops.Port, known []byte)
 	}
 	v := host.View()
 
-	// Group 0 holds the settings and revocations of the whole cluster. Life is a number that
+	// Group 0 holds the settings and revocations of the whole cluster. HistoryHash is a number that
 	// changes if the cluster is rebuilt or restored.
 	group0, _ := v.FindGroup(wire.MetadataGroup)
 	s := &ops.Site{Cluster: v.Identity.ClusterID, HistoryHash: v.HistoryHash(), Port: port}

@@ -85,9 +85,9 @@ func (k *Keeper) lastPlan(ctx context.Context) (ops.StandbyPlan, error) {
 	d := k.host.View().Standby()
 	if leader, err := k.host.Group(wire.MetadataGroup).WaitLeader(asking); err == nil {
 		p, _ := lastPlanService.Call(asking, k.host, leader, peerrpc.None{})
-		// Use the leader's plan only if it was made for the current declaration. Life is left out
-		// of the comparison, because the loop sets that field, not the operator. It identifies the
-		// source's history.
+		// Use the leader's plan only if it was made for the current declaration. HistoryHash is
+		// left out of the comparison, because the loop sets that field, not the operator. It
+		// identifies the source's history.
 		if withoutHistoryHash(p.Declared).Equal(withoutHistoryHash(d)) {
 			return p, nil
 		}
@@ -103,7 +103,8 @@ func (k *Keeper) Plan(ctx context.Context, d catalog.Standby) (ops.StandbyPlan, 
 	if err != nil {
 		return ops.StandbyPlan{}, err
 	}
-	// Take the stored Life, so that the plan shows whether the source was restored or rebuilt.
+	// Take the stored HistoryHash, so that the plan shows whether the source was restored or
+	// rebuilt.
 	d.HistoryHash = k.host.View().Standby().HistoryHash
 	return k.plan(ctx, d)
 }

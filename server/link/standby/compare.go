@@ -368,7 +368,7 @@ func (c *comparison) isCopy(name string) bool {
 //
 // The source may be lost before its next keyspace of the name is seen here. So it is enough that
 // it has deleted the original, and has revoked the name since, which takes the name out of Former.
-// A source with another life may only have lost the original.
+// A source with another history hash may only have lost the original.
 func (c *comparison) hasPassedOn(name string) bool {
 	if !c.revoked[name] || !c.isCopy(name) {
 		return false

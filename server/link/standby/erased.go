@@ -43,7 +43,7 @@ func canVouch(v *catalog.View) bool {
 }
 
 // erasedAmong returns the lineages that have no data left in the cluster v, nor in any follower of
-// v other than its source. source is that cluster's life.
+// v other than its source. source is that cluster's history hash.
 func erasedAmong(v *catalog.View, lineages []uint64, source uint64) []uint64 {
 	if !canVouch(v) {
 		return nil

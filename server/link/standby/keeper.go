@@ -117,8 +117,8 @@ func (k *Keeper) watchDeclaration(ctx context.Context) {
 }
 
 // withoutHistoryHash returns the part of a declaration that the operator has written. The field
-// Life, which identifies the source's history, is stored by the Keeper itself. A change of it must
-// not count as a new declaration.
+// HistoryHash, which identifies the source's history, is stored by the Keeper itself. A change of
+// it must not count as a new declaration.
 func withoutHistoryHash(d catalog.Standby) catalog.Standby {
 	d.HistoryHash = 0
 	return d

@@ -31,8 +31,8 @@ import (
 //  4. Give each copy the policy of its original: its quota, settings and access.
 //  5. Publish the remaining problems as findings, which the cluster's status shows.
 //
-// The source's "life" identifies its history, and changes when the source is restored or rebuilt.
-// The declaration stores the life that was last accepted.
+// The source's history hash changes when the source is restored or rebuilt.
+// The declaration stores the hash that was last accepted.
 //
 // The fields belong to the goroutine of Keeper.keep.
 type loop struct {
@@ -216,15 +216,15 @@ func (l *loop) forgetCompleted(c *comparison) {
 func (l *loop) copyPolicies(ctx context.Context, c *comparison, copies []pair) (changed []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, policyTimeout)
 	defer cancel()
-	// A copy is held back if the source has a new life, and its policy would change the copy's
-	// access. A restored source may have lost access rules that only the copy still has. So copy
-	// only the revocations, until an operator has confirmed the declaration.
+	// A copy is held back if the source has a new history hash, and its policy would change the
+	// copy's access. A restored source may have lost access rules that only the copy still has. So
+	// copy only the revocations, until an operator has confirmed the declaration.
 	if held := c.heldBack(); len(held) > 0 {
 		c.problems.add(heldBack, held...)
 		return nil, l.local.Mirror(ctx, c.rulesToMirror(nil))
 	}
-	// If the source has a new life and no copy is held back, accept that life, once all originals
-	// could be compared.
+	// If the source has a new history hash and no copy is held back, accept that hash, once all
+	// originals could be compared.
 	if c.there.HistoryHash != c.declared.HistoryHash && c.seesAllOriginals() {
 		if err := l.acceptHistoryHash(ctx, c); err != nil {
 			return nil, err
@@ -258,8 +258,8 @@ func (l *loop) copyPolicies(ctx context.Context, c *comparison, copies []pair) (
 	return changed, cmp.Or(mirrorErr, firstOf(err))
 }
 
-// acceptHistoryHash stores the source's present life in the declaration. It does nothing if an
-// operator has changed the declaration since the comparison c was made.
+// acceptHistoryHash stores the source's present history hash in the declaration. It does nothing if
+// an operator has changed the declaration since the comparison c was made.
 func (l *loop) acceptHistoryHash(ctx context.Context, c *comparison) error {
 	return l.local.ChangeStandby(ctx, func(d catalog.Standby) catalog.Standby {
 		if d.Equal(c.declared) {

@@ -47,9 +47,9 @@ func (a caCache) trustedBy(k *side) (cas []*x509.Certificate) {
 // If a binding cannot be copied because of one of this cluster's own keyspaces, rulesToMirror adds
 // a problem to c.problems, for the operator.
 func (c *comparison) rulesToMirror(pairs []pair) certauth.Mirror {
-	// Life is a number that identifies a cluster's history, and changes if the cluster is rebuilt
-	// or restored. A copied revocation records from which cluster it comes. c.there describes the
-	// source, and c.here this cluster.
+	// HistoryHash is a number that identifies a cluster's history, and changes if the cluster is
+	// rebuilt or restored. A copied revocation records from which cluster it comes. c.there
+	// describes the source, and c.here this cluster.
 	m := certauth.Mirror{
 		Source:      c.there.HistoryHash,
 		Self:        c.here.HistoryHash,

@@ -231,8 +231,8 @@ func settingOf(list []ops.Setting, name string) string {
 // access rules of its backup, and lacks any distrust or suspension that came later. The copy may be
 // the only place that still has those.
 //
-// A life is one history of a cluster, and a restore gives the source a new life. c.declared.Life is
-// the life that this standby has accepted. If the source has another, heldBack returns the copies
+// A restore gives the source a new history hash. c.declared.HistoryHash is
+// the one that this standby has accepted. If the source has another, heldBack returns the copies
 // whose access, or whose setting audit-writes or compaction, would change by accepting it. If there
 // are any, an operator must decide.
 func (c *comparison) heldBack() (names []string) {

@@ -312,7 +312,7 @@ func TestARebuiltSourceDeletesAndLoosensNothing(t *testing.T) {
 	})
 }
 
-// A source that was restored has an earlier life in the standby's declaration, and the access rules
+// A source that was restored has its earlier history hash in the standby's declaration, and the access rules
 // of its backup.
 func TestARestoredSourceLoosensNothingUntilItIsAccepted(t *testing.T) {
 	twoSites(t, 1, 1, func(t *testing.T, a, b *site) {

@@ -92,10 +92,10 @@ func reasonOf(err error) string {
 	return err.Error()
 }
 
-// printItems prints a line for each standing of each item.
+// printItems prints a line for each status of each item.
 func printItems(sh *shell.Shell, mode string, items []ops.Aside) error {
 	var rows []row
-	table := shell.NewTable("node", "path", "size", "since", "reason", "standing", "data of")
+	table := shell.NewTable("node", "path", "size", "since", "reason", "status", "data of")
 	table.Minor("since", "size", "reason")
 	for _, item := range items {
 		r := rowOf(item)

@@ -117,7 +117,8 @@ func describe(c connect.Connection, names []string, byTenant bool) (subjects []p
 }
 
 // AfterPurge finds the places of a keyspace whose groups were removed from the backup. c has no
-// Client if the backup was read without its cluster. otherTimelines are those at the purged place.
+// Client if the backup was read without its cluster. otherTimelines are those at the purged
+// location.
 func AfterPurge(c connect.Connection, s purge.Subject, groups []wire.GroupID, otherTimelines, place []string) (sentences []string) {
 	var left ops.LeftTimelines
 	if c.Client == nil {
@@ -143,7 +144,7 @@ func AfterPurge(c connect.Connection, s purge.Subject, groups []wire.GroupID, ot
 	return sentences
 }
 
-// unknownPlaces is said of a backup whose former places are not all known.
+// unknownPlaces is said of a backup whose former locations are not all known.
 const unknownPlaces = "if the backup has used other locations, they may still hold the data"
 
 // askForLeftTimelines returns the timelines that the backup has left. After an error the list is

@@ -101,8 +101,8 @@ func readBackupSettings(s *cmdline.Settings) catalog.Backup {
 	return b
 }
 
-// keepLocationAndKeys fills in the present place and keys where their flags are omitted. The flags
-// for S3 describe a place, so they do not pass to another.
+// keepLocationAndKeys fills in the present location and keys where their flags are omitted. The
+// flags for S3 describe a location, so they do not pass to another.
 func (c *settingsChange) keepLocationAndKeys(isGiven func(flag string) bool) {
 	if c.forgetsKeys() {
 		c.next.Recipients = c.was.Recipients

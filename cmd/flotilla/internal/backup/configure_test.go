@@ -17,8 +17,8 @@ func TestAnOmittedFlagKeepsItsValue(t *testing.T) {
 		blank  []string // flags that are given as ""
 		change func(*catalog.Backup)
 	}{
-		"nothing":        {change: func(*catalog.Backup) {}},
-		"the same place": {given: catalog.Backup{To: "s3://b/p/"}, change: func(b *catalog.Backup) { b.To += "/" }},
+		"nothing":           {change: func(*catalog.Backup) {}},
+		"the same location": {given: catalog.Backup{To: "s3://b/p/"}, change: func(b *catalog.Backup) { b.To += "/" }},
 		"the retention": {
 			given:  catalog.Backup{KeepSeconds: 60},
 			change: func(b *catalog.Backup) { b.KeepSeconds = 60 },
@@ -28,7 +28,7 @@ func TestAnOmittedFlagKeepsItsValue(t *testing.T) {
 			given:  catalog.Backup{Endpoint: "https://new.test"},
 			change: func(b *catalog.Backup) { b.Endpoint, b.Region, b.Credentials = "https://new.test", "", "" },
 		},
-		"another place": {
+		"another location": {
 			given:  catalog.Backup{To: "/new"},
 			change: func(b *catalog.Backup) { b.To, b.Endpoint, b.Region, b.Credentials = "/new", "", "", "" },
 		},

@@ -16,8 +16,8 @@ import (
 )
 
 // settingsChange is what "backup configure" is about to do. Its guards compare the next settings
-// with the present ones (was), and with the last ones for the place that next names. Those differ
-// after a stop or a move.
+// with the present ones (was), and with the last ones for the location that next names. Those
+// differ after a stop or a move.
 type settingsChange struct {
 	was, next catalog.Backup
 	// meansUnencrypted says that --unencrypted is given.
@@ -38,14 +38,14 @@ func (c *settingsChange) askForLast(ctx context.Context, nodes ops.Sender) {
 	}
 }
 
-// goesTo reports whether the next settings name that place, however they spell it.
+// goesTo reports whether the next settings name that location, however they spell it.
 func (c *settingsChange) goesTo(to, endpoint string) bool {
 	next := bucket.Location{URL: c.next.To, Endpoint: c.next.Endpoint}
 	return next.Canonical() == bucket.Location{URL: to, Endpoint: endpoint}.Canonical()
 }
 
 // endsEncryption reports whether the change would turn the encryption off, although the operator
-// has not said so. Where the place has only another history, that is merely one of the costs.
+// has not said so. Where the location has only another history, that is merely one of the costs.
 func (c *settingsChange) endsEncryption() bool {
 	isOwn := c.last.GoesOn || c.last.IsInherited
 	wasEncrypted := len(c.was.Recipients) > 0 || c.last.LatestWasEncrypted || (c.last.Encrypted && isOwn)
@@ -83,7 +83,7 @@ func (c *settingsChange) costs() (costs []string) {
 	return costs
 }
 
-// retentionCosts describes what the next retention does to the history at its place.
+// retentionCosts describes what the next retention does to the history at its location.
 func (c *settingsChange) retentionCosts() []string {
 	last, next := formatSeconds(c.last.KeepSeconds), formatSeconds(c.next.KeepSeconds)
 	lost := c.last.KeepSeconds - c.next.KeepSeconds

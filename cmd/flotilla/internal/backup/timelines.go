@@ -76,7 +76,7 @@ func printTimelines(ctx context.Context, sh *shell.Shell, mode string, source ba
 		return classifyBackupError(err)
 	}
 
-	t := shell.NewTable("life", "name", "began", "last written", "note")
+	t := shell.NewTable("timeline", "name", "began", "last written", "note")
 	t.Minor("began")
 	for _, l := range timelines {
 		line := listedTimeline{Timeline: l, Present: l.ID == source.Timeline}

@@ -134,7 +134,7 @@ func recoveryRemarks(r *disaster.Result) (lines []string) {
 	if slices.ContainsFunc(r.Groups, keyspaceFromSurvivor) {
 		lines = append(lines, "a keyspace continues at a higher revision without its history, unless it follows a source: its clients list again, and log in again")
 	}
-	// NewIncarnation says that the backup has begun a new life, which is a separate history.
+	// NewIncarnation says that the backup has begun a new timeline, which is a separate history.
 	if slices.ContainsFunc(r.Groups, func(g ops.GroupRecovery) bool { return g.NewIncarnation }) {
 		lines = append(lines, newTimelineText)
 	}

@@ -13,7 +13,7 @@ import (
 
 // Guard asks all nodes in reach, and returns the verdict of rule. A command calls it before it
 // shows what it will give up, and again before the change. It then makes the change through
-// Client.Canvassed.
+// Client.WithoutPreflight.
 //
 // A nil rule asks nobody. The time does not count towards --timeout. keyspaces is as for
 // preflight.Check.

@@ -34,6 +34,6 @@ func (r Release) RecoverLostDiskCommand(ids string) string {
 // all volumes.
 func (r Release) DisasterAdvice() string {
 	return "if most volumes are lost, " + r.RecoverCommand() +
-		" shows a plan; if all are, set disaster='restore --from=PLACE' instead " +
+		" shows a plan; if all are, set disaster='restore --from=LOCATION' instead " +
 		"(docs/reference/helm.md#disasters)"
 }

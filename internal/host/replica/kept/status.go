@@ -38,7 +38,7 @@ func TenantName(g ops.AsideGroup) string {
 }
 
 // cluster judges kept groups by the node's present catalog. It asks no peer, so it also works
-// without a quorum. In doubt it chooses the worse standing, which costs the operator only a look.
+// without a quorum. In doubt it chooses the worse status, which costs the operator only a look.
 type cluster struct {
 	// now is nil for a stopped node without a catalog.
 	now *catalog.View
@@ -83,7 +83,7 @@ func (c *cluster) madeForeignFile(path string) bool {
 	return c.now != nil && strings.Contains(path, c.now.Identity.ClusterID.String())
 }
 
-// judge names a group of a folder, and gives its standing. then is the folder's catalog, or nil.
+// judge names a group of a folder, and gives its status. then is the folder's catalog, or nil.
 func (c *cluster) judge(held heldGroup, then *catalog.View) ops.AsideGroup {
 	g := ops.AsideGroup{ID: held.id}
 	was, wasListed := liveGroup(then, held.id)

@@ -8,9 +8,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// statusTexts says what each standing means for the operator. None claims that the cluster has
-// all of the data. None names a cause of the standing "replaced": there are several, from a
-// recovery to "keyspace set-aside", and the standing does not tell them apart.
+// statusTexts says what each status means for the operator. None claims that the cluster has
+// all of the data. None names a cause of the status "replaced": there are several, from a
+// recovery to "keyspace set-aside", and the status does not tell them apart.
 var statusTexts = map[ops.AsideStatus]string{
 	ops.AsideUnknown:   "the cluster has never known %s, so this may be the only copy",
 	ops.AsideNoReplica: "the cluster has no replica of %s, so this may be the only copy",
@@ -20,7 +20,7 @@ var statusTexts = map[ops.AsideStatus]string{
 	ops.AsideContinued: "the cluster knows of no lost write of %s, but cannot rule one out",
 }
 
-// Explain returns a clause for each standing among groups, which are sorted by that.
+// Explain returns a clause for each status among groups, which are sorted by that.
 func Explain(groups []ops.AsideGroup) (clauses []phrase.Phrase) {
 	for _, alike := range ByStatus(groups) {
 		text, known := statusTexts[alike[0].Status]
@@ -32,7 +32,7 @@ func Explain(groups []ops.AsideGroup) (clauses []phrase.Phrase) {
 	return clauses
 }
 
-// ByStatus splits groups, which are sorted by standing, into runs with the same one.
+// ByStatus splits groups, which are sorted by status, into runs with the same one.
 func ByStatus(groups []ops.AsideGroup) (runs [][]ops.AsideGroup) {
 	for len(groups) > 0 {
 		n := slices.IndexFunc(groups, func(g ops.AsideGroup) bool { return g.Status != groups[0].Status })

@@ -42,7 +42,7 @@ type Reservation struct {
 	State NameState
 	// Lineage identifies the tenant for which the name is or was reserved; see Group.LineageID. It
 	// is 0 if the name was lost below upgrade level 10, and the keyspace is gone. The name is then
-	// reserved for its last holder.
+	// reserved for its last owner.
 	Lineage uint64
 	// OwnAfter, unless it is 0, is a Unix time. The certificates that this cluster has issued for
 	// the name up to then are revoked, but not those of the keyspace's issuers (see giveName).

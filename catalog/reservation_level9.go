@@ -16,7 +16,7 @@ import (
 // lifted, which package certauth records at those levels.
 func (s *View) inferReservation(name string) Reservation {
 	// A revocation that a standby has copied says nothing of this cluster's keyspaces. But it ends
-	// HadTenant like any other, so only a last holder that still exists then shows the tenant.
+	// HadTenant like any other, so only a last owner that still exists then shows the tenant.
 	revocation, isRevoked := s.FindRevocation(RevokedKeyspace, name)
 	last, hasOwner := s.LastOwner(name)
 	if !s.HadTenant(name) && (!isRevoked || (revocation.Origin != 0 && !hasOwner)) {

@@ -83,11 +83,11 @@ func isSucceeded(id wire.GroupID, saved, latest *catalog.View) bool {
 		return true
 	}
 	g, _ := saved.FindGroup(id)
-	holder, taken := latest.Keyspace(g.Name)
+	owner, taken := latest.Keyspace(g.Name)
 	if g.Name == "" || !taken {
 		return false
 	}
 	// A node of the last release may serve below the floor, where a restore need not pass the
-	// tenant's id on. Any new holder may then be its work.
-	return saved.Level() < level.MinServing || latest.TenantOf(holder) == saved.TenantOf(id)
+	// tenant's id on. Any new owner may then be its work.
+	return saved.Level() < level.MinServing || latest.TenantOf(owner) == saved.TenantOf(id)
 }

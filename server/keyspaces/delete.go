@@ -71,13 +71,13 @@ func (lc *Lifecycle) deleteTenant(ctx context.Context, id wire.GroupID, name str
 		warning, err := lc.deleteByID(ctx, id, name, how)
 		err = lc.admin.CorrectErrorIfClosed(id, err)
 		if !errors.Is(err, steward.ErrNameMoved) {
-			// After a success, group 0 has checked that id had the name, so any holder came later.
+			// After a success, group 0 has checked that id had the name, so any owner came later.
 			return warning, err
 		}
 		v := lc.admin.View()
-		switch holder, isTaken := v.Keyspace(name); {
-		case isTaken && holder != id && v.TenantOf(holder) == tenant:
-			id = holder
+		switch owner, isTaken := v.Keyspace(name); {
+		case isTaken && owner != id && v.TenantOf(owner) == tenant:
+			id = owner
 		case wasSetAside && isTaken:
 			return "", err // A resumption has given the name to a copy.
 		case isDeletedOrDeleting(v, id):

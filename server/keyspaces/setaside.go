@@ -25,17 +25,17 @@ func (lc *Lifecycle) SetAside(ctx context.Context, name string) (newName string,
 	}
 
 	// Unlike changeByName, this never goes on after a success: the name is free then, and its next
-	// holder is another keyspace.
+	// owner is another keyspace.
 	for {
 		newName, err := lc.setAsideForGood(ctx, id, name)
 		if err == nil {
 			return newName, nil
 		}
-		holder, hasMoved := lc.admin.NextOwner(name, id)
+		owner, hasMoved := lc.admin.NextOwner(name, id)
 		if !hasMoved || wire.CodeOf(err) != wire.CodeConflict {
 			return "", err
 		}
-		id = holder // A restore has moved the name meanwhile.
+		id = owner // A restore has moved the name meanwhile.
 	}
 }
 

@@ -251,18 +251,18 @@ func (a Admin) Finish(ctx context.Context, q ops.FinishRequest) (ops.Finished, e
 // the restored keyspace may have inherited it.
 func (a Admin) finishSuccessor(ctx context.Context, id flotilla.GroupID, q ops.FinishRequest) error {
 	host := a.host()
-	holder, err := host.Admin().FindKeyspace(ctx, q.Keyspace)
-	if err != nil || holder == id || host.View().TenantOf(holder) != host.View().TenantOf(id) {
+	owner, err := host.Admin().FindKeyspace(ctx, q.Keyspace)
+	if err != nil || owner == id || host.View().TenantOf(owner) != host.View().TenantOf(id) {
 		return nil
 	}
 	// The checks that Force skips have just passed, or were skipped, for the same link.
-	_, err = a.Manager.Finish(ctx, holder, FinishOptions{Force: true})
+	_, err = a.Manager.Finish(ctx, owner, FinishOptions{Force: true})
 	if err == nil || errors.Is(err, ErrNoLink) {
 		return nil
 	}
 	return &flotilla.Error{
 		Code:   flotilla.CodeUnknownOutcome,
-		Group:  holder,
+		Group:  owner,
 		Cause:  err,
 		Detail: "a restore has replaced the keyspace meanwhile, and the restored one may still have the link",
 	}

@@ -400,7 +400,7 @@ func (r *runner) serveConfigure(ctx context.Context, wanted linkwire.Source) (pe
 }
 
 // tenantOf returns the condition that name stands only for the tenant of group id. If a copy has
-// replaced that group already, and it is deleted, the name's holder has its tenant id.
+// replaced that group already, and it is deleted, the name's owner has its tenant id.
 func (m *Manager) tenantOf(name string, id flotilla.GroupID) ops.Seen {
 	view := m.host.View()
 	if view.NameOf(id) == "" {
@@ -412,8 +412,8 @@ func (m *Manager) tenantOf(name string, id flotilla.GroupID) ops.Seen {
 // checkTenant fails if name belongs to another tenant than seen allows.
 func (m *Manager) checkTenant(name string, seen ops.Seen) error {
 	view := m.host.View()
-	if holder, isTaken := view.Keyspace(name); isTaken {
-		return seen.Check(view, name, holder)
+	if owner, isTaken := view.Keyspace(name); isTaken {
+		return seen.Check(view, name, owner)
 	}
 	return nil
 }

@@ -216,9 +216,9 @@ func (m *Manager) awaitReplacement(
 	notes := m.keptNotes(old, keptForText)
 	// A suspended keyspace copies nothing, so do not wait for it. Ask the group that has the name,
 	// because empty is suspended too once its copy has replaced it.
-	if holder, _ := view.Keyspace(name); view.PausesLink(holder) {
+	if owner, _ := view.Keyspace(name); view.PausesLink(owner) {
 		return flotilla.Imported{
-			Group: holder,
+			Group: owner,
 			Notes: append(notes, "the keyspace is suspended: see `flotilla keyspace resume`"),
 		}, nil
 	}

@@ -26,14 +26,14 @@ func (s Seen) TenantOf(name string) uint64 {
 	return s.Tenant
 }
 
-// Check fails if holder, the group that has name in v, is another tenant's than s allows.
-func (s Seen) Check(v *catalog.View, name string, holder wire.GroupID) error {
-	if tenant := s.TenantOf(name); tenant == 0 || tenant == v.TenantOf(holder) {
+// Check fails if owner, the group that has name in v, is another tenant's than s allows.
+func (s Seen) Check(v *catalog.View, name string, owner wire.GroupID) error {
+	if tenant := s.TenantOf(name); tenant == 0 || tenant == v.TenantOf(owner) {
 		return nil
 	}
 	return &wire.Error{
 		Code:   wire.CodeConflict,
-		Group:  holder,
+		Group:  owner,
 		Detail: "the name has passed to another keyspace since the command began: look at " + name,
 	}
 }

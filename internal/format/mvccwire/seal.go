@@ -30,7 +30,7 @@ func Unseal(successor uint64) []byte {
 }
 
 // OfPresent returns a copy of query with a mark which says that the caller takes the keyspace for
-// the present holder of its name. A keyspace that is retired or sealed refuses such a query.
+// the present owner of its name. A keyspace that is retired or sealed refuses such a query.
 func OfPresent(query []byte) []byte { return AppendBool(slices.Clip(query), presentField, true) }
 
 // CutOfPresent is like CutDespiteRetirement, for the mark of OfPresent.

@@ -12,19 +12,19 @@ func AwaitsName(view *catalog.View, id wire.GroupID) bool {
 	return isImport || view.StageOf(id).AwaitsName()
 }
 
-// GotNameAfter reports whether the group named has got a name later than the group holder, which
+// GotNameAfter reports whether the group named has got a name later than the group owner, which
 // may be 0. Some source shows named with that name, through a change that view lacks.
 //
 // A higher id says so, but a lower one does not say the opposite. A successor gets its id when its
 // restore begins, and its name only at the end, so it may replace a keyspace that is younger.
-func GotNameAfter(view *catalog.View, named, holder wire.GroupID) bool {
-	if named >= holder || !AwaitsName(view, named) {
-		return named > holder
+func GotNameAfter(view *catalog.View, named, owner wire.GroupID) bool {
+	if named >= owner || !AwaitsName(view, named) {
+		return named > owner
 	}
 	// A recovery of group 0 has ended the restore, so a group from after it is the later one.
 	for _, f := range view.Recovery().Forks {
 		if named < f.FirstFree {
-			return holder < f.FirstFree
+			return owner < f.FirstFree
 		}
 	}
 	return true

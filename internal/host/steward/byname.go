@@ -24,11 +24,11 @@ func (a *Admin) changeByName(ctx context.Context, name string, change func(wire.
 
 	for {
 		err := change(id)
-		holder, hasMoved := a.NextOwner(name, id)
+		owner, hasMoved := a.NextOwner(name, id)
 		if !hasMoved || wire.CodeOf(err) == wire.CodeUnknownOutcome {
 			return err
 		}
-		id = holder
+		id = owner
 	}
 }
 
@@ -36,6 +36,6 @@ func (a *Admin) changeByName(ctx context.Context, name string, change func(wire.
 // than the operator has seen.
 func (a *Admin) NextOwner(name string, id wire.GroupID) (_ wire.GroupID, found bool) {
 	v := a.s.cfg.Meta.View()
-	holder, found := v.Keyspace(name)
-	return holder, found && holder != id && a.seen.Check(v, name, holder) == nil
+	owner, found := v.Keyspace(name)
+	return owner, found && owner != id && a.seen.Check(v, name, owner) == nil
 }

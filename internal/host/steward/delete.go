@@ -152,7 +152,7 @@ func (a *Admin) handOverName(ctx context.Context, old *catalog.Group, successor 
 	if err := a.CatchUp(ctx); err != nil {
 		return err
 	}
-	if holder, _ := a.View().NamedGroup(old.PlainName); holder != successor {
+	if owner, _ := a.View().NamedGroup(old.PlainName); owner != successor {
 		return conflictError("it did not get the name %q, because a concurrent call changed that name", old.PlainName)
 	}
 	return nil

@@ -130,8 +130,8 @@ func (a *Admin) importStaged(
 // hasSuccessor reports whether a keyspace of this tenant has name. If tenant is 0, which stands for
 // an unknown one, any keyspace counts.
 func hasSuccessor(v *catalog.View, name string, tenant uint64) bool {
-	holder, isTaken := v.Keyspace(name)
-	return isTaken && (tenant == 0 || v.TenantOf(holder) == tenant)
+	owner, isTaken := v.Keyspace(name)
+	return isTaken && (tenant == 0 || v.TenantOf(owner) == tenant)
 }
 
 // stageError wraps an error of Importer.Stage in a *wire.Error with a fitting code. It returns

@@ -285,10 +285,10 @@ func (s *Steward) whileCatalogInReach(ctx context.Context) (_ context.Context, s
 	return ctx, func() { cancel(nil) }
 }
 
-func nameTaken(name string, holder wire.GroupID) error {
+func nameTaken(name string, owner wire.GroupID) error {
 	return &wire.Error{
 		Code:   wire.CodeConflict,
-		Group:  holder,
+		Group:  owner,
 		Detail: name,
 		Cause:  ErrKeyspaceExists,
 	}

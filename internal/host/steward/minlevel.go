@@ -120,7 +120,7 @@ func (s *Steward) membersObstacle(v *catalog.View) (_ FloorObstacle, isBlocked b
 
 // checkResumedAreKnown guards the rise to level 9. Below it, a keyspace that is set aside is
 // resumed where it is, and the rise makes it live. It then takes the writes of any node, so none
-// may still take it for the holder of its former name.
+// may still take it for the owner of its former name.
 func (s *Steward) checkResumedAreKnown(ctx context.Context, v *catalog.View) error {
 	for g := range v.Live() {
 		if g.Stage() != stage.Resumed {

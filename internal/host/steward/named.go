@@ -75,7 +75,7 @@ func (a *Admin) EnsureNamedGroup(
 		if err == nil {
 			err = a.applySpec(ctx, id, spec)
 		}
-		if holder, _ := a.View().NamedGroup(name); holder == id {
+		if owner, _ := a.View().NamedGroup(name); owner == id {
 			return id, err
 		}
 	}

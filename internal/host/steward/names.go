@@ -42,8 +42,8 @@ func NameMoved(id wire.GroupID) error {
 func FreeNameFor(v *catalog.View, id wire.GroupID, name, suffix string) string {
 	candidate := stage.WithSuffix(name, suffix)
 	for n := 2; ; n++ {
-		holder, isTaken := v.NameOwner(candidate)
-		if holder == id || (!isTaken && v.Reservation(candidate).State != catalog.NameReserved) {
+		owner, isTaken := v.NameOwner(candidate)
+		if owner == id || (!isTaken && v.Reservation(candidate).State != catalog.NameReserved) {
 			return candidate
 		}
 		candidate = stage.WithSuffix(name, fmt.Sprint("-", n, suffix))

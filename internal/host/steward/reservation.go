@@ -49,8 +49,8 @@ func (a *Admin) Reuse(ctx context.Context, name string, o protocol.ReuseOptions)
 	if err != nil {
 		return reused, err
 	}
-	if holder, isTaken := v.NameOwner(name); isTaken {
-		return reused, nameTaken(name, holder)
+	if owner, isTaken := v.NameOwner(name); isTaken {
+		return reused, nameTaken(name, owner)
 	}
 
 	// A name without a trace may be mistyped, and have certificates that were issued in advance. If

@@ -80,7 +80,7 @@ type applier struct {
 	// is the error of that attempt.
 	recorded  []catalog.Missing
 	recordErr error
-	// isTaken says that a keyspace had the name when the restore was confirmed. holder is its
+	// isTaken says that a keyspace had the name when the restore was confirmed. owner is its
 	// group, except in a recovery.
 	isTaken bool
 	owner   wire.GroupID

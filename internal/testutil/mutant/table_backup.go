@@ -180,8 +180,8 @@ var backupFaults = []Mutant{
 		Killer: "server/backup TestSwapThatTheCatalogLacksIsFound",
 		Edits: []Edit{{
 			"internal/host/recovery/lostname.go",
-			`if named >= holder ||`,
-			`if FAULT || named >= holder ||`,
+			`if named >= owner ||`,
+			`if FAULT || named >= owner ||`,
 		}},
 	},
 	{

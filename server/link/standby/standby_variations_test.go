@@ -312,8 +312,8 @@ func TestARebuiltSourceDeletesAndLoosensNothing(t *testing.T) {
 	})
 }
 
-// A source that was restored has its earlier history hash in the standby's declaration, and the access rules
-// of its backup.
+// A source that was restored has its earlier history hash in the standby's declaration, and
+// the access rules of its backup.
 func TestARestoredSourceLoosensNothingUntilItIsAccepted(t *testing.T) {
 	twoSites(t, 1, 1, func(t *testing.T, a, b *site) {
 		a.apply("keyspaces: [{name: default, suspended: true}]")

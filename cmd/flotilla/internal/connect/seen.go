@@ -19,7 +19,7 @@ func (c Connection) About(sh *shell.Shell, yes bool, names ...string) error {
 	if yes || !sh.Interactive || len(names) == 0 {
 		return nil
 	}
-	before, err := c.holders(names)
+	before, err := c.owners(names)
 	if err != nil {
 		return err
 	}
@@ -30,7 +30,7 @@ func (c Connection) About(sh *shell.Shell, yes bool, names ...string) error {
 	}
 	c.SetSeen(seen...)
 	sh.CheckAfterAnswers(func() error {
-		now, err := c.holders(names)
+		now, err := c.owners(names)
 		if err != nil {
 			return err
 		}
@@ -39,8 +39,8 @@ func (c Connection) About(sh *shell.Shell, yes bool, names ...string) error {
 	return nil
 }
 
-// holders returns the keyspaces that have these names now.
-func (c Connection) holders(names []string) (map[string]declared.Actual, error) {
+// owners returns the keyspaces that have these names now.
+func (c Connection) owners(names []string) (map[string]declared.Actual, error) {
 	state, err := declared.Read(c.BaseCtx, PerRequest{c}, names...)
 	if err != nil {
 		return nil, err

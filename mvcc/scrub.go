@@ -39,8 +39,8 @@ func (s *Store) Scrub(wait func(bytes int) error) (bytes int64, damaged int, err
 		}
 
 		var waitErr error
-		// Attempt turns a panic into an error of this keyspace alone.
-		failed := s.options.Guard.Attempt(g, "the scrub", func() error {
+		// RunUnlessSuspended turns a panic into an error of this keyspace alone.
+		failed := s.options.Guard.RunUnlessSuspended(g, "the scrub", func() error {
 			return m.scrub(func(n int64) bool {
 				bytes += n
 				waitErr = wait(int(n))

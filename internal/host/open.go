@@ -363,7 +363,7 @@ func (h *Host) startBackgroundTasks(stewardCtx context.Context) {
 		h.tasks.Go(h.awaitInitialMembers)
 	}
 
-	h.tasks.Go(func() { h.guard.Keep(h.ctx, "the scrub", func() { h.scrub.Run(h.ctx) }) })
+	h.tasks.Go(func() { h.guard.Loop(h.ctx, "the scrub", func() { h.scrub.Run(h.ctx) }) })
 	h.tasks.Go(func() { h.checker.Run(stewardCtx) })
 	reclaimer := &reclaim.Reclaimer{
 		Dir:               h.dir.LogPath(),
@@ -377,7 +377,7 @@ func (h *Host) startBackgroundTasks(stewardCtx context.Context) {
 		Deleted:           func(id GroupID) bool { return h.dir.Group(id).Deleted },
 	}
 	h.tasks.Go(func() {
-		h.guard.Keep(stewardCtx, "freeing disk space", func() { reclaimer.Run(stewardCtx) })
+		h.guard.Loop(stewardCtx, "freeing disk space", func() { reclaimer.Run(stewardCtx) })
 	})
 	h.tasks.Go(h.watchSplitBrain)
 	h.tasks.Go(h.registerAndServe)

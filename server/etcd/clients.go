@@ -61,8 +61,8 @@ func (s *Server) startRecordingClients() {
 	})
 	diagnose.Serve(s.host, s.reportClients)
 	s.running.Go(func() {
-		// Keep restarts the loop after a panic.
-		s.guard.Keep(s.ctx, "expiring the records of clients", func() { s.recorder.Run(s.ctx) })
+		// Loop restarts the loop after a panic.
+		s.guard.Loop(s.ctx, "expiring the records of clients", func() { s.recorder.Run(s.ctx) })
 	})
 }
 

@@ -41,7 +41,7 @@ import (
 //
 // Background loops follow the catalog, and end the calls of keyspaces that were deleted and of
 // clients that have lost access. guard keeps a panic in one keyspace's work from ending the
-// process, and guard.Keep restarts a loop after a panic.
+// process, and guard.Loop restarts a loop after a panic.
 type Server struct {
 	// These fields are set by Serve, and never changed.
 
@@ -167,11 +167,11 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 	rejectionServer := newRejectionServer()
 	context.AfterFunc(s.ctx, func() { _ = rejectionServer.Close() })
 	s.running.Go(func() { _ = rejectionServer.Serve(s.listener.rejected) })
-	s.running.Go(func() { s.guard.Keep(s.ctx, "following changes of access", s.followAccess) })
+	s.running.Go(func() { s.guard.Loop(s.ctx, "following changes of access", s.followAccess) })
 	s.grpc, s.http = s.newGRPC(), s.newHTTP()
 	view := s.host.View()
 	s.running.Go(func() { s.followDeletions(view) })
-	s.running.Go(func() { s.guard.Keep(s.ctx, "following the epoch", s.followEpoch) })
+	s.running.Go(func() { s.guard.Loop(s.ctx, "following the epoch", s.followEpoch) })
 	s.shareLogins()
 	// Answer other nodes that ask how a client should connect to this port.
 	ops.ConnectService.Serve(s.host, s.serveInstructions)
@@ -223,9 +223,9 @@ func (s *Server) shareLogins() {
 	tokenAnnounceService.Serve(s.host, s.serveTokenAnnouncement)
 	tokenListService.Serve(s.host, s.serveTokenList)
 	tokenGroupsService.Serve(s.host, s.serveTokenGroups)
-	s.running.Go(func() { s.guard.Keep(s.ctx, "fetching the tokens in use", s.fetchTokenUses) })
+	s.running.Go(func() { s.guard.Loop(s.ctx, "fetching the tokens in use", s.fetchTokenUses) })
 	s.running.Go(func() {
-		s.guard.Keep(s.ctx, "telling of the tokens in use", s.announceTokenUses)
+		s.guard.Loop(s.ctx, "telling of the tokens in use", s.announceTokenUses)
 	})
 }
 

@@ -177,7 +177,8 @@ func (c *compactor) observeAll() map[flotilla.GroupID]compaction {
 	due := map[flotilla.GroupID]compaction{}
 	kept := make(map[flotilla.GroupID]*revisionClock, len(c.revisionClocks))
 	for _, g := range n.store.Groups() {
-		_ = n.guard.Attempt(g, panicLabelCompaction, func() error { // the guard reports a panic
+		// The guard reports a panic.
+		_ = n.guard.RunUnlessSuspended(g, panicLabelCompaction, func() error {
 			revisionClock, next := c.observe(g)
 			if revisionClock != nil {
 				kept[g] = revisionClock
@@ -265,7 +266,7 @@ func (c *compactor) compactAll(due map[flotilla.GroupID]compaction) {
 			break
 		}
 		proposals.Go(func() error {
-			return n.guard.Attempt(g, panicLabelCompaction, func() error {
+			return n.guard.RunUnlessSuspended(g, panicLabelCompaction, func() error {
 				return c.compact(g, next)
 			})
 		})

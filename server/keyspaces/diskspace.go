@@ -303,8 +303,9 @@ func (disk *diskSpace) measure() (headroom int64, sizes map[flotilla.GroupID]int
 	for _, g := range groups {
 		if m := disk.node.store.Lookup(g); m != nil {
 			var f mvcc.Footprint
-			// guard.Persist catches a panic of the machine. The keyspace then counts as empty.
-			_ = disk.node.guard.Persist(g, panicLabelDiskSpace, func() error {
+			// guard.RunWithBackoff catches a panic of the machine. The keyspace then counts as
+			// empty.
+			_ = disk.node.guard.RunWithBackoff(g, panicLabelDiskSpace, func() error {
 				f = m.Footprint()
 				return nil
 			})

@@ -424,7 +424,7 @@ func (l *leases) runBatchGuarded(batch expiry.Batch) {
 	// appliedIn is the term in which all expiries of the batch were applied. It stays noTerm if
 	// expire fails or panics, and the queue then offers the leases again.
 	appliedIn := noTerm
-	_ = l.node.guard.Attempt(batch.Group, panicLabelLeases, func() error {
+	_ = l.node.guard.RunUnlessSuspended(batch.Group, panicLabelLeases, func() error {
 		appliedIn = l.expire(&batch)
 		return nil
 	})

@@ -79,8 +79,8 @@ func (lc *Lifecycle) Tend(ctx context.Context) {
 		return
 	}
 	var loops sync.WaitGroup
-	loops.Go(func() { lc.node.guard.Keep(ctx, "expiring the replaced keyspaces", func() { lc.expireLoop(ctx) }) })
-	loops.Go(func() { lc.node.guard.Keep(ctx, "finishing deletions", func() { lc.finishDeletionsLoop(ctx) }) })
+	loops.Go(func() { lc.node.guard.Loop(ctx, "expiring the replaced keyspaces", func() { lc.expireLoop(ctx) }) })
+	loops.Go(func() { lc.node.guard.Loop(ctx, "finishing deletions", func() { lc.finishDeletionsLoop(ctx) }) })
 	loops.Wait()
 }
 

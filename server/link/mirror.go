@@ -54,8 +54,8 @@ func (s *session) poll(
 	for ctx.Err() == nil {
 		if s.r.link().State == linkwire.Following {
 			began := time.Now()
-			// Guard().Persist calls the function, and turns a panic into an error.
-			err := s.r.m.node.Guard().Persist(s.r.id, work, func() error {
+			// Guard().RunWithBackoff calls the function, and turns a panic into an error.
+			err := s.r.m.node.Guard().RunWithBackoff(s.r.id, work, func() error {
 				return mirror(ctx, s.member)
 			})
 			if err == nil {

@@ -167,7 +167,7 @@ func (r *runner) run() {
 	var tasks sync.WaitGroup
 	for _, t := range r.tasks() {
 		tasks.Go(func() {
-			err := r.m.node.Guard().Persist(r.id, t.name, func() error {
+			err := r.m.node.Guard().RunWithBackoff(r.id, t.name, func() error {
 				t.run(r.ctx)
 				return nil
 			})

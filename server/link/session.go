@@ -79,7 +79,7 @@ func (r *runner) runSession(ctx context.Context, timeout time.Duration) error {
 	// loop in reports.
 	start := func(name string, loop func(context.Context) error) {
 		work.Go(func() error {
-			return r.m.node.Guard().Persist(r.id, name, func() error { return loop(ctx) })
+			return r.m.node.Guard().RunWithBackoff(r.id, name, func() error { return loop(ctx) })
 		})
 	}
 	start("receiving revisions", s.receive)

@@ -34,9 +34,9 @@ func (c *Courier) Send(ctx context.Context, m wire.Message, minIndex wire.Index,
 	c.cfg.Go(func() {
 		defer c.running.Done()
 		ctx, cancel := c.withCloseCancel(ctx)
-		// Persist runs the function, and turns a panic into an error. After a panic, it holds back
-		// further attempts for a while.
-		err := c.cfg.Guard.Persist(m.Group, "sending a snapshot", func() error {
+		// RunWithBackoff runs the function, and turns a panic into an error. After a panic, it
+		// holds back further attempts for a while.
+		err := c.cfg.Guard.RunWithBackoff(m.Group, "sending a snapshot", func() error {
 			return c.send(ctx, m, minIndex, onProgress)
 		})
 		cancel(nil)

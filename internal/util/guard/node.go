@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// After a panic, Persist backs off for minBackoff. That doubles with each further panic, up to
-	// maxBackoff.
+	// After a panic, RunWithBackoff skips the work for minBackoff. That doubles with each further
+	// panic, up to maxBackoff.
 	minBackoff = time.Second
 	maxBackoff = time.Minute
 	// logInterval is the least time between two log lines about panics in the same work of the same
@@ -39,13 +39,14 @@ var ErrLeftClosed = errors.New("the keyspace is left closed at this node (--leav
 // in what happens afterwards:
 //
 //   - Recover, Do and Try only catch and report.
-//   - Persist and Attempt also skip the work for a while, until a backoff has passed.
-//   - Keep runs the work again.
+//   - RunWithBackoff and RunUnlessSuspended also skip the work for a while, until a backoff has
+//     passed.
+//   - Loop runs the work again.
 //
 // An operator has two ways to contain a keyspace that keeps causing panics. A keyspace that is
-// suspended refuses its clients, and Attempt does not retry its work. A keyspace that the operator
-// has told this node not to open (--leave-closed) is "left closed", and gets no work at all. The
-// Guard knows both kinds.
+// suspended refuses its clients, and RunUnlessSuspended does not retry its work. A keyspace that
+// the operator has told this node not to open (--leave-closed) is "left closed", and gets no work
+// at all. The Guard knows both kinds.
 //
 // Its methods are safe for concurrent use. A nil Guard catches panics too, and reports nothing.
 type Guard struct {
@@ -78,7 +79,7 @@ type Record struct {
 	// logged is when a panic of this work was last logged.
 	logged  time.Time
 	backoff time.Duration
-	// failing is set by a panic, and cleared when Persist has run the work without one.
+	// failing is set by a panic, and cleared when RunWithBackoff has run the work without one.
 	failing bool
 }
 
@@ -114,10 +115,10 @@ func (g *Guard) Try(id wire.GroupID, work string, f func()) {
 	f()
 }
 
-// Persist is like Do, for work that the node repeats periodically. After a panic, the work is
-// skipped until a backoff has passed. During that time Persist returns the panic's Fault and does
-// not call f.
-func (g *Guard) Persist(id wire.GroupID, work string, f func() error) error {
+// RunWithBackoff is like Do, for work that the node repeats periodically. After a panic, the work
+// is skipped until a backoff has passed. During that time RunWithBackoff returns the panic's Fault
+// and does not call f.
+func (g *Guard) RunWithBackoff(id wire.GroupID, work string, f func() error) error {
 	t := task{id, work}
 	before := g.recordOf(t)
 	if before.failing && time.Since(before.Last) < before.backoff {
@@ -136,19 +137,19 @@ func (g *Guard) Persist(id wire.GroupID, work string, f func() error) error {
 	return err
 }
 
-// Attempt is like Persist, except that work which has panicked is not tried again while its
-// keyspace is suspended. Work that brings replicas back into service must continue during a
-// suspension, and so must use Persist.
-func (g *Guard) Attempt(id wire.GroupID, work string, f func() error) error {
+// RunUnlessSuspended is like RunWithBackoff, except that work which has panicked is not tried again
+// while its keyspace is suspended. Work that brings replicas back into service must continue during
+// a suspension, and so must use RunWithBackoff.
+func (g *Guard) RunUnlessSuspended(id wire.GroupID, work string, f func() error) error {
 	if r := g.recordOf(task{id, work}); r.failing && g.Suspended(id) {
 		return r.Fault
 	}
-	return g.Persist(id, work, f)
+	return g.RunWithBackoff(id, work, f)
 }
 
-// Keep calls loop, and after each panic calls it again, until loop returns or ctx ends. All
+// Loop calls loop, and after each panic calls it again, until loop returns or ctx ends. All
 // keyspaces depend on such a loop, so the backoff does not grow.
-func (g *Guard) Keep(ctx context.Context, work string, loop func()) {
+func (g *Guard) Loop(ctx context.Context, work string, loop func()) {
 	for {
 		fault := g.Do(NoGroup, work, func() error {
 			loop()

@@ -41,15 +41,15 @@ func TestWorkBacksOffAfterAPanic(t *testing.T) {
 		}
 		var tries [4]int
 		for range 500 {
-			_ = g.Attempt(1, "work", func() error {
+			_ = g.RunUnlessSuspended(1, "work", func() error {
 				tries[1]++
 				panic("bug")
 			})
-			_ = g.Attempt(2, "work", func() error {
+			_ = g.RunUnlessSuspended(2, "work", func() error {
 				tries[2]++
 				panic("bug")
 			})
-			_ = g.Attempt(3, "work", func() error {
+			_ = g.RunUnlessSuspended(3, "work", func() error {
 				tries[3]++
 				return io.EOF
 			})
@@ -59,10 +59,10 @@ func TestWorkBacksOffAfterAPanic(t *testing.T) {
 		if lines := strings.Count(log.String(), "\n"); tries != [4]int{0, 6, 1, 500} || lines != 2 {
 			t.Errorf("tries by group: %v, lines in the log: %d", tries, lines)
 		}
-		if err := g.Persist(2, "work", func() error { return nil }); err != nil {
-			t.Errorf("a suspension holds Persist back: %v", err)
+		if err := g.RunWithBackoff(2, "work", func() error { return nil }); err != nil {
+			t.Errorf("a suspension holds RunWithBackoff back: %v", err)
 		}
-		if err := g.Attempt(2, "work", func() error { return nil }); err != nil {
+		if err := g.RunUnlessSuspended(2, "work", func() error { return nil }); err != nil {
 			t.Errorf("a suspension holds back work that has succeeded since its panic: %v", err)
 		}
 	})

@@ -45,7 +45,7 @@ type Config struct {
 //   - watchVoters asks the voters of group 0 whether they can read the source, and moves the
 //     leadership to one that can.
 //
-// All loops run under Guard.Keep, which starts a loop again after a panic.
+// All loops run under Guard.Loop, which starts a loop again after a panic.
 type Keeper struct {
 	cfg   Config
 	host  *flotilla.Host
@@ -78,7 +78,7 @@ func Start(cfg Config) *Keeper {
 	ctx, cancel := context.WithCancel(context.Background())
 	k.cancel = cancel
 	k.running.Go(func() {
-		cfg.Keyspaces.Guard().Keep(ctx, "watching the standby declaration", func() {
+		cfg.Keyspaces.Guard().Loop(ctx, "watching the standby declaration", func() {
 			k.watchDeclaration(ctx)
 		})
 	})
@@ -146,11 +146,11 @@ func (k *Keeper) runLoops(ctx context.Context, d catalog.Standby) {
 	defer watching.Wait()
 	guard := k.cfg.Keyspaces.Guard()
 	watching.Go(func() {
-		guard.Keep(ctx, "asking the voters about the standby's source", func() {
+		guard.Loop(ctx, "asking the voters about the standby's source", func() {
 			k.watchVoters(ctx)
 		})
 	})
-	guard.Keep(ctx, "keeping the standby", func() { k.keep(ctx, d) })
+	guard.Loop(ctx, "keeping the standby", func() { k.keep(ctx, d) })
 }
 
 // Findings returns the ways in which the cluster differs from the standby that it is declared to

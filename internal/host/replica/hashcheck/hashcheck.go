@@ -265,7 +265,7 @@ func (c *Checker) pass(ctx context.Context) {
 	rand.Shuffle(len(led), func(i, j int) { led[i], led[j] = led[j], led[i] })
 	for _, g := range led {
 		if _, skip := c.skipUntil[g]; !skip && ctx.Err() == nil {
-			_ = c.cfg.Guard.Attempt(g, workName, func() error {
+			_ = c.cfg.Guard.RunUnlessSuspended(g, workName, func() error {
 				c.check(ctx, g)
 				return nil
 			})

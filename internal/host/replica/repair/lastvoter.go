@@ -153,8 +153,9 @@ func (r *Repairer) beginCopyCheck(id wire.GroupID) *copyCheck {
 	check := &copyCheck{done: make(chan struct{})}
 	checks.byGroup[id] = check
 	checks.running.Go(func() {
-		// Persist turns a panic into an error, and after one it fails further checks for a while.
-		check.err = r.cfg.Guard.Persist(id, "the check of a snapshot", func() (err error) {
+		// RunWithBackoff turns a panic into an error, and after one it fails further checks for a
+		// while.
+		check.err = r.cfg.Guard.RunWithBackoff(id, "the check of a snapshot", func() (err error) {
 			check.index, err = r.checkCopy(r.ctx, id, checks.pacer)
 			return err
 		})

@@ -196,8 +196,9 @@ func (r *reopener) startAttempt(ctx context.Context, id wire.GroupID, record *re
 		r.cfg.Catalog.View().DecidesWithout(r.cfg.Catalog.Entry(id), r.cfg.Self, r.cfg.Peers.Connected)
 	r.attempts.Go(func() {
 		end := reopenResult{id: id}
-		// Persist returns an error if the attempt panics, or is skipped after a recent panic.
-		fault := r.cfg.Guard.Persist(id, "the repair", func() error {
+		// RunWithBackoff returns an error if the attempt panics, or is skipped after a recent
+		// panic.
+		fault := r.cfg.Guard.RunWithBackoff(id, "the repair", func() error {
 			end = r.attempt(ctx, id, why, markDamaged)
 			return nil
 		})

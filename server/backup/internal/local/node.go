@@ -66,7 +66,7 @@ func NewNode(node *keyspaces.Node, dir string, log *slog.Logger) *Node {
 func (n *Node) StartOnceServing(loop func()) {
 	n.Tasks.Go(func() {
 		if inside.Host(n.Host).WaitMinLevel(n.Ctx) == nil {
-			n.Guard.Keep(n.Ctx, PanicLabel, loop)
+			n.Guard.Loop(n.Ctx, PanicLabel, loop)
 		}
 	})
 }

@@ -144,7 +144,9 @@ func (l *lastLooks) beginLook(id lookID, at progress.Position) *lastLook {
 	}
 	l.of[id] = look
 	l.Tasks.Go(func() {
-		err := l.Guard.Attempt(at.Group, local.PanicLabel, func() error { return l.lookAt(id.series, at, packs) })
+		err := l.Guard.RunUnlessSuspended(at.Group, local.PanicLabel, func() error {
+			return l.lookAt(id.series, at, packs)
+		})
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		look.err, look.endedAt, look.packs = err, time.Now(), nil

@@ -148,7 +148,7 @@ func (pk *packer) AddGuarded(p *Pack, t *local.Target, due DueKeyspace) error {
 	positions := p.Positions
 	bytesLeft := p.BytesLeft
 	more := p.more
-	err := pk.Guard.Attempt(due.Group.ID, local.PanicLabel, func() error {
+	err := pk.Guard.RunUnlessSuspended(due.Group.ID, local.PanicLabel, func() error {
 		return errors.Join(pk.addKeyspace(p, t, due), pk.refill(p, t, due))
 	})
 	if guard.Aborted(err) {

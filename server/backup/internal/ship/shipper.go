@@ -65,7 +65,7 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	node.SetShipper(keyspaceObserver{n, s.Positions, s.Deletions})
 	node.SetBackupFigures(s.Reporter.KeyspaceStatus)
 	s.Tasks.Go(s.rounds.run)
-	s.Tasks.Go(func() { s.Guard.Keep(s.Ctx, local.PanicLabel, s.rounds.watchCatalog) })
+	s.Tasks.Go(func() { s.Guard.Loop(s.Ctx, local.PanicLabel, s.rounds.watchCatalog) })
 	s.Jobs.Start()
 	s.StartOnceServing(s.Maintenance.runMaintenance)
 	s.StartOnceServing(s.Deletions.finishDeletions)

@@ -111,7 +111,7 @@ func (s *stopper) awaitAllShipped(ctx context.Context) error {
 			continue
 		}
 		checks.Go(func() error {
-			return s.Guard.Attempt(g.ID, local.PanicLabel, func() error { return s.awaitShipped(running, g) })
+			return s.Guard.RunUnlessSuspended(g.ID, local.PanicLabel, func() error { return s.awaitShipped(running, g) })
 		})
 	}
 	err := checks.Wait()

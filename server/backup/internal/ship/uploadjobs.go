@@ -94,7 +94,7 @@ func (j *uploadJobs) beginJob(g flotilla.GroupID, work string, timeout time.Dura
 	j.Tasks.Go(func() {
 		ctx, cancel := context.WithTimeout(j.Ctx, timeout)
 		defer cancel()
-		err := j.Guard.Attempt(g, work, func() error { return do(ctx) })
+		err := j.Guard.RunUnlessSuspended(g, work, func() error { return do(ctx) })
 		if j.Ctx.Err() == nil {
 			j.WorkErrors.Record(work, err)
 		}

@@ -275,8 +275,6 @@ func (s *Sim) engineConfig(h *host, port *port) multiraft.Config {
 		Now:             s.clock,
 		MayOffer:        s.mayOffer,
 	}
-	// A run may have one node that does not support the sleep of idle groups.
-	cfg.NoSleep = h.id == s.plan.NoBeacons
 	s.configure(h, &cfg, port)
 	return cfg
 }

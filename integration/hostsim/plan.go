@@ -74,9 +74,6 @@ type Plan struct {
 	// DrawDataDisaster set it, together with the other fields that a disaster needs.
 	Lost int
 
-	// NoBeacons is a node that lets no group sleep, and sends no beacons, or NoNode.
-	NoBeacons wire.NodeID
-
 	// The intervals of crashes, graceful stops, pauses, partitions, disk faults, transfers of
 	// leadership and changes of membership.
 	CrashInterval, StopInterval, PauseInterval, CutInterval time.Duration

@@ -36,14 +36,10 @@ type sleepWatch struct {
 //
 // In half of the runs, drawSleep lengthens the clients' pauses in the idle phases (ThinkIdle), so
 // that these phases are nearly silent. Otherwise the clients' requests would wake the groups, and
-// hide a bug that keeps a group from waking up automatically. In 8 % of the runs, one node sends no
-// beacons, as with multiraft.Config.NoSleep.
+// hide a bug that keeps a group from waking up automatically.
 func (p *Plan) drawSleep(r *rand.Rand) {
 	if chance(r, 500) {
 		p.ThinkIdle *= 6
-	}
-	if chance(r, 80) {
-		p.NoBeacons = wire.NodeID(1 + r.IntN(p.Nodes))
 	}
 }
 
@@ -118,12 +114,12 @@ func (h *host) checkNoVoteAsleep(m *wire.Message) error {
 }
 
 // awakeMember names a replica that is awake although its group should sleep, or returns "". It is
-// called once the cluster has healed. A group is not expected to sleep if one of its members sends
-// no beacons, or if a removed voter keeps waking it.
+// called once the cluster has healed. A group is not expected to sleep if a removed voter keeps
+// waking it.
 func (s *Sim) awakeMember() string {
 	for g := wire.GroupID(1); g < s.plan.groups(); g++ {
 		members := s.memberships[g].Members()
-		if s.groupStates[g] != groupLive || slices.Contains(members, s.plan.NoBeacons) || s.hasUnawareRemovedVoter(g) {
+		if s.groupStates[g] != groupLive || s.hasUnawareRemovedVoter(g) {
 			continue
 		}
 		for _, n := range members {

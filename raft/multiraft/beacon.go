@@ -63,9 +63,6 @@ type peer struct {
 	wakeUpsIn   uint64
 	silentTicks int  // ticks since the last beacon
 	alive       bool // beacons pass in both directions
-	// noBeacons is set if the peer has connected and sent no beacon since. It may then run a
-	// version without beacons.
-	noBeacons bool
 	// disconnected is set while the transport's last report was that the connection has ended.
 	disconnected bool
 }
@@ -201,9 +198,6 @@ func (e *Engine) isResponsive() bool {
 // handleBeacon records a peer's beacon, and wakes the groups that the beacon asks for. The peer
 // counts as alive only if the beacon shows that it hears this process too.
 func (b *beacons) handleBeacon(from wire.NodeID, beacon wire.Beacon) {
-	if b.e.cfg.NoSleep {
-		return
-	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
@@ -226,22 +220,14 @@ func (b *beacons) handleBeacon(from wire.NodeID, beacon wire.Beacon) {
 
 	p.wakeUpsIn = max(p.wakeUpsIn, beacon.Alarms)
 	p.silentTicks = 0
-	p.noBeacons = false
 	b.setAlive(p, beacon.Hears == b.bootID)
 }
 
-// handlePeerEvent handles the transport's report that a peer has connected (up) or disconnected. If
-// the peer runs a version without beacons, connecting is the only sign that it is back, so the
-// groups that rely on it are woken.
+// handlePeerEvent handles the transport's report that a peer has connected (up) or disconnected.
 func (b *beacons) handlePeerEvent(id wire.NodeID, up bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	p := b.peer(id)
-	p.noBeacons = up
-	p.disconnected = !up
-	if up && !p.alive {
-		b.forAllGroups((*worker).wakeIfReliesOn, id)
-	}
+	b.peer(id).disconnected = !up
 }
 
 // mayReachMajority reports whether most of the voters are this node, or are not known to be
@@ -269,11 +255,7 @@ func (b *beacons) setAlive(p *peer, alive bool) {
 		b.e.expectElection()
 		b.forAllGroups((*worker).peerLost, p.id)
 	}
-	// Wake the groups that rely on the peer in two cases. In the first, the peer is back. In the
-	// second, it is lost while noBeacons is set, which means that it has reconnected but sends no
-	// beacons. It may have restarted with a version without beacons, and then no beacon will ever
-	// show that it is back.
-	if alive || p.noBeacons {
+	if alive {
 		b.forAllGroups((*worker).wakeIfReliesOn, p.id)
 	}
 }

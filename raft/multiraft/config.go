@@ -41,9 +41,6 @@ type Config struct {
 	// ticks, and defaults to ten.
 	Heartbeat       time.Duration
 	ElectionTimeout time.Duration
-	// NoSleep keeps every group awake that has a replica on this node. By default idle groups
-	// sleep, except group 0.
-	NoSleep bool
 	// Seed is the seed of the engine's random numbers. It must differ between the starts of a node,
 	// for example by including a count of the starts. Otherwise the ids of reads would repeat, and
 	// a late answer to a read of an earlier start could be taken for the answer to a new read.

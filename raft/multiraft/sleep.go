@@ -18,7 +18,7 @@ import (
 //
 // The leader decides, in tickSleep, at each tick. All of this must hold:
 //
-//   - It is not group 0, and Config.NoSleep is not set (maySleep).
+//   - It is not group 0 (maySleep).
 //   - The leader has had no proposal and no linearizable read for two election timeouts
 //     (keepAwake).
 //   - No request waits, and the machine has applied all that it was given (hasNoWork).
@@ -86,7 +86,7 @@ type sleepState struct {
 
 // maySleep reports whether g is allowed to sleep at all. Group 0 is not: its heartbeats cost
 // little, and the nodes' readiness and the epoch depend on its having a leader.
-func (g *group) maySleep() bool { return g.id != wire.MetadataGroup && !g.e.cfg.NoSleep }
+func (g *group) maySleep() bool { return g.id != wire.MetadataGroup }
 
 // keepAwake records a request. g then stays awake for awakeElections election timeouts, because
 // another one is likely to follow.
@@ -171,14 +171,13 @@ func (g *group) awaitsPromotion(n wire.NodeID) bool {
 //   - Present: beacons pass both ways (alive), the node does not refuse the group, and its replica
 //     has answered within observedTicks.
 //   - Absent: its node is gone, and the group will be woken when the node is back.
-//   - Doubtful: anything else, including a node that may run a version without beacons (noBeacons).
-//     This keeps the group awake.
+//   - Doubtful: anything else. This keeps the group awake.
 func (g *group) presence(n wire.NodeID, quiet int) raft.Presence {
 	_, refuses := g.refused[n]
 	switch p := g.e.beacons.peerState(n); {
-	case p.alive && !p.noBeacons && !refuses && quiet < int(g.sleep.observedTicks):
+	case p.alive && !refuses && quiet < int(g.sleep.observedTicks):
 		return raft.Present
-	case !p.alive && !p.noBeacons:
+	case !p.alive:
 		return raft.Absent
 	}
 	return raft.Doubtful

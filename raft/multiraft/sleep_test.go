@@ -3,6 +3,7 @@ package multiraft
 import (
 	"errors"
 	"flag"
+	"math"
 	"runtime"
 	"slices"
 	"testing"
@@ -265,13 +266,21 @@ func TestOverloadDoesNotDelayTheElectionOfGroup0(t *testing.T) {
 
 func TestOverloadedWorkerWithManyGroupsSkipsTicks(t *testing.T) {
 	for groups, rounds := range map[int]int{3: 12, minOverloadGroups: 4} {
-		d := newSleepCluster(t, groups, func(cfg *Config) { cfg.Workers, cfg.NoSleep = 1, true })
+		d := newSleepCluster(t, groups, func(cfg *Config) { cfg.Workers = 1 })
+		for _, g := range d.engine(1).workers[0].groups {
+			g.sleep.awakeFor = math.MaxInt32
+		}
+		framesBesideBeacons := func(ticks int) int {
+			before := d.engine(1).Stats().Beacons
+			_, frames, _ := d.cost(ticks)
+			return frames - int(d.engine(1).Stats().Beacons-before)
+		}
 		d.engine(1).workers[0].overload.recordTurn(&d.engine(1).cfg, time.Second)
-		if _, frames, _ := d.cost(12); frames != 2*rounds {
+		if frames := framesBesideBeacons(12); frames != 2*rounds {
 			t.Errorf("%d groups: %d frames in 12 ticks of overload", groups, frames)
 		}
 		d.advance(18)
-		if _, frames, _ := d.cost(3); frames != 2*3 {
+		if frames := framesBesideBeacons(3); frames != 2*3 {
 			t.Errorf("%d groups: %d frames in 3 ticks after it", groups, frames)
 		}
 		d.wantTerm(1)
@@ -390,42 +399,6 @@ func TestSleeperGrantsNoVote(t *testing.T) {
 	}})
 	d.advance(5)
 	d.wantTerm(1)
-}
-
-func TestNodeWithoutBeaconsKeepsItsGroupsAwake(t *testing.T) {
-	d := newSleepCluster(t, 2, func(cfg *Config) { cfg.NoSleep = cfg.Self == 3 })
-	d.advance(50)
-	if d.engine(1).Stats().Sleeps != 0 {
-		t.Fatal("a group has slept")
-	}
-	d.c.net.isolate(3, true)
-	d.asleepWithin(13, 1, 2)
-	d.c.net.isolate(3, false)
-	d.engine(1).HandlePeer(3, wire.PeerUp)
-	d.within(1, "the groups wake", func() bool { return d.engine(2).Totals().Asleep == 0 })
-	d.wantTerm(1)
-}
-
-// The beacons of its earlier process are still fresh, but the new one would not notice the loss of
-// a sleeping leader.
-func TestNoSleepWithANodeThatIsBackWithoutBeacons(t *testing.T) {
-	d := newSleepingCluster(t, 1)
-	d.write(1)
-	d.advance(15)
-	d.c.config = func(cfg *Config) { cfg.NoSleep = true }
-	d.restart(3)
-	d.engine(1).HandlePeer(3, wire.PeerUp)
-	sleeps := 0
-	d.c.net.dropIf(func(_, _ wire.NodeID, m *wire.Message) bool {
-		if m.Type == wire.MsgSleep {
-			sleeps++
-		}
-		return false
-	})
-	d.advance(20)
-	if sleeps != 0 {
-		t.Errorf("MsgSleep was sent %d times", sleeps)
-	}
 }
 
 // A new replica starts from the group's first membership, which need not include the

@@ -12,15 +12,18 @@ func TestNodesTickTogetherExceptAroundElections(t *testing.T) {
 	for _, scenario := range []string{"silence while asleep", "silence while awake", "goodbye"} {
 		t.Run(scenario, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := newCluster(t, 3, 1)
-				c.config = func(cfg *Config) { cfg.NoSleep = scenario == "silence while awake" }
+				group := wire.GroupID(1)
+				if scenario == "silence while awake" {
+					group = wire.MetadataGroup // It never sleeps, and needs no beacons.
+				}
+				c := newCluster(t, 3, group)
 				for id := range wire.NodeID(3) {
 					c.start(id + 1)
 					// nodes that start at the same instant would tick together anyway
 					time.Sleep(7 * time.Millisecond)
 				}
 
-				cfg := c.leader(1).engine.cfg
+				cfg := c.leader(group).engine.cfg
 				a, b := c.nodes[cfg.Self%3+1].engine, c.nodes[(cfg.Self+1)%3+1].engine
 				want := func(together bool, when string) {
 					t.Helper()

@@ -59,8 +59,8 @@ var sleepFaults = []Mutant{
 		Killer: "raft/multiraft TestLossOfAFollowersNode",
 		Edits: []Edit{{
 			"raft/multiraft/beacon.go",
-			"if alive || p.noBeacons {",
-			"if alive && !FAULT || p.noBeacons {",
+			"if alive {",
+			"if alive && !FAULT {",
 		}},
 	},
 }

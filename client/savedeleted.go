@@ -87,7 +87,7 @@ func isSucceeded(id wire.GroupID, saved, latest *catalog.View) bool {
 	if g.Name == "" || !taken {
 		return false
 	}
-	// A node of the last release may serve below the floor, where a restore need not pass the
-	// tenant's id on. Any new owner may then be its work.
+	// A snapshot may be saved before an upgrade, at an old level where a restore need not pass the
+	// tenant's id on. Any new keyspace of that name may then be a successor.
 	return saved.Level() < level.MinServing || latest.TenantOf(owner) == saved.TenantOf(id)
 }

@@ -40,22 +40,22 @@ func (c *minLevelCluster) restartWith(t *testing.T, bin string, ids ...int) {
 	}
 }
 
-// startUnfinalized returns a cluster of 0.8 whose nodes all run 0.9.
+// startUnfinalized returns a cluster of 0.9 whose nodes all run 0.10.
 func startUnfinalized(t *testing.T) *minLevelCluster {
 	t.Helper()
-	c := startMinLevelCluster(t, earlierProgram(t, "FLOTILLA_08"))
-	c.restartWith(t, earlierProgram(t, "FLOTILLA_09"), 1, 2, 3)
+	c := startMinLevelCluster(t, earlierProgram(t, "FLOTILLA_09"))
+	c.restartWith(t, oldProgram(t), 1, 2, 3)
 	c.startAll(t)
-	c.wantLevel(t, level.Version08)
+	c.wantLevel(t, level.Version09)
 	return c
 }
 
-func TestMinLevelRollsFromLevel8(t *testing.T) {
-	startUnfinalized(t).rollThereAndBack(t, earlierProgram(t, "FLOTILLA_09"), level.MinServing)
+func TestMinLevelRollsFromLevel9(t *testing.T) {
+	startUnfinalized(t).rollThereAndBack(t, oldProgram(t), level.MinServing)
 }
 
-// While a node is down the level cannot rise. The node of 0.9 goes on with the vote of the one that
-// waits, and does the leader's work, such as ending leases.
+// While a node is down the level cannot rise. The node of 0.10 goes on with the vote of the one
+// that waits, and does the leader's work, such as ending leases.
 func TestMinLevelLeavesTheWorkToTheLastRelease(t *testing.T) {
 	c := startUnfinalized(t)
 	c.lead(t, c.shop.group, 1)
@@ -86,7 +86,7 @@ func TestMinLevelLeavesTheWorkToTheLastRelease(t *testing.T) {
 }
 
 func TestMinLevelIsReachedByAStoppedCluster(t *testing.T) {
-	for _, variable := range []string{"FLOTILLA_08", "FLOTILLA_02"} {
+	for _, variable := range []string{"FLOTILLA_09", "FLOTILLA_08", "FLOTILLA_02"} {
 		t.Run(variable, func(t *testing.T) {
 			c := startMinLevelCluster(t, earlierProgram(t, variable))
 			c.restartWith(t, c.today, 1, 2, 3)
@@ -98,14 +98,14 @@ func TestMinLevelIsReachedByAStoppedCluster(t *testing.T) {
 	}
 }
 
-// An operator who upgrades one node of 0.8 by mistake is told so, and can go back.
+// An operator who upgrades one node of 0.9 by mistake is told so, and can go back.
 func TestMinLevelRefusesOlderPeers(t *testing.T) {
-	older := earlierProgram(t, "FLOTILLA_08")
+	older := earlierProgram(t, "FLOTILLA_09")
 	c := startMinLevelCluster(t, older)
 	must(t, c.nodes[0].Stop(bounded(t)))
 	c.nodes[0].bin = c.today
 	must(t, c.Start(1))
-	c.awaitLog(t, 1, "is older than flotilla 0.9, and cannot run beside 0.11")
+	c.awaitLog(t, 1, "is older than flotilla 0.10, and cannot run beside 0.11")
 	must(t, c.putAndRead(t, 2))
 
 	c.Kill(1)
@@ -121,14 +121,15 @@ func TestMinLevelIsReachedWithoutLostNodes(t *testing.T) {
 		gone       string
 		oldCommand bool
 	}{
-		"a member":                  {"FLOTILLA_08", []int{1, 2}, "3", false},
-		"the quorum":                {"FLOTILLA_08", []int{1}, "2,3", false},
-		"the quorum, 0.9's command": {"FLOTILLA_08", []int{1}, "2,3", true},
-		"the quorum of 0.2":         {"FLOTILLA_02", []int{1}, "2,3", false},
+		"a member":                   {"FLOTILLA_09", []int{1, 2}, "3", false},
+		"the quorum":                 {"FLOTILLA_09", []int{1}, "2,3", false},
+		"the quorum, 0.10's command": {"FLOTILLA_09", []int{1}, "2,3", true},
+		"the quorum of 0.8":          {"FLOTILLA_08", []int{1}, "2,3", false},
+		"the quorum of 0.2":          {"FLOTILLA_02", []int{1}, "2,3", false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := startMinLevelCluster(t, earlierProgram(t, loss.release))
-			if loss.release == "FLOTILLA_08" {
+			if loss.release != "FLOTILLA_02" {
 				c.mustCommand(t, "backup", "configure", "--to", c.Path("backup"))
 				c.eventually(t, "the first backup", func() error {
 					_, err := c.Command("backup", "verify")
@@ -138,7 +139,7 @@ func TestMinLevelIsReachedWithoutLostNodes(t *testing.T) {
 			c.wantAllKeys(t) // so that the survivor has them
 			c.restartWith(t, c.today, loss.survivors...)
 			if loss.oldCommand {
-				c.bin = earlierProgram(t, "FLOTILLA_09")
+				c.bin = oldProgram(t)
 			}
 			c.wantWaiting(t, 1, loss.gone)
 
@@ -201,7 +202,7 @@ func (c *minLevelCluster) wantWaiting(t *testing.T, id int, gone string) {
 		"HTTP":          func() error { return errOf(c.Get(id, "/v1/kv/refused")) },
 		"browser":       func() error { return errOf(c.Get(id, "/v1/keyspaces/shop/keys")) },
 	}
-	// A command learns of the other nodes, and goes on to one of 0.9 if there is one.
+	// A command learns of the other nodes, and goes on to one of 0.10 if there is one.
 	if !slices.ContainsFunc(c.Running(), func(id int) bool { return c.nodes[id-1].bin != c.today }) {
 		requests["kv"] = func() error { return errOf(command(brief, "kv", "put", "refused", "v")) }
 		requests["command"] = func() error { return errOf(command(brief, "keyspace", "list")) }

@@ -165,7 +165,6 @@ func (c *testCluster) useFeatures(t *testing.T, tenant *loggedInTenant, round in
 	c.mustCommand(t, "keyspace", "copy", k.name, doomed)
 	c.mustCommand(t, "keyspace", "delete", doomed, "--revoke", "--yes")
 	if c.bin != *oldBinary {
-		// Below level 10 this stores a record that the old version must carry along.
 		c.mustCommand(t, "keyspace", "reuse", doomed)
 	}
 	// this stores an entry and asks for an audit

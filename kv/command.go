@@ -21,7 +21,7 @@ const (
 	// OpDelete removes Key.
 	OpDelete Op = 2
 	// OpOpen opens a session; the result names it.
-	OpOpen Op = kvwire.OpOpen
+	OpOpen Op = 3
 	// OpClose forgets Session and its results.
 	OpClose Op = 4
 	// OpRaise takes the group's revision to at least Floor, and changes no key. A recovery uses it

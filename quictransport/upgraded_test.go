@@ -10,7 +10,7 @@ import (
 )
 
 func TestPeerOlderThanMinLevelGetsOneRefusal(t *testing.T) {
-	const want = "node 2 is older than flotilla 0.9, and cannot run beside 0.11: stop all nodes"
+	const want = "node 2 is older than flotilla 0.10, and cannot run beside 0.11: stop all nodes"
 	older := []framing.Profile{{}, {Keyspaces: true}, {Upgraded: true}, {Upgraded: true, Level: uint8(level.MinServing) - 1}}
 	for _, at := range []level.Level{level.MinServing, level.Top} {
 		tr := &Transport{cfg: Config{Level: func() uint8 { return uint8(at) }}}

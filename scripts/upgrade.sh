@@ -2,7 +2,7 @@
 # Tries the working tree beside the last release. It runs that release's examples against it.
 # Nodes of that release are upgraded, taken back and upgraded again under load. Nothing may be lost.
 #   scripts/upgrade.sh [--all]
-#     --all  also the long runs: each node is killed at each step, and catches up by a snapshot; 0.9 is upgraded too; stopped clusters of 0.8 and 0.2 start
+#     --all  also the long runs: each node is killed at each step, and catches up by a snapshot; an unfinalized cluster is upgraded too; stopped clusters of 0.9, 0.8 and 0.2 start
 # FLOTILLA_BIN names a build of the working tree to use. TEST_EVENTS names a file to append the output of go test -json to.
 # The programs of releases are kept in bin/. A failure keeps the nodes' data and logs and says where.
 set -euo pipefail
@@ -10,7 +10,7 @@ cd "$(dirname "$0")/.."
 release=d4ebc0350 v09=6011c82cd v08=dc8754a3d v02=36900b6
 usage() { sed -n '2,7p' scripts/upgrade.sh | sed 's/^# \{0,1\}//'; }
 [ $# -le 1 ] || { usage >&2; exit 2; }
-all=false tags=e2e,upgrade tests='UpgradeCanBeUndone|Floor.*'
+all=false tags=e2e,upgrade tests='UpgradeCanBeUndone|MinLevel.*'
 case "${1:-}" in
 "") ;;
 --all) all=true tags+=,long tests+='|RollingUpgrade|KeyspacesDuringUpgrade|UpgradeKeepsACloneOut|NewSettingIsRefusedBesideOlderNodes' ;;

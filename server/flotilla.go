@@ -115,7 +115,7 @@ func (n node) Serving() error {
 //
 // It differs from Serving only for a provisional node, which has started without reaching the other
 // nodes. Serving fails for such a node, so that load balancers avoid it. But it may be the last
-// survivor of the cluster, so it does take requests, unless it is below the floor.
+// survivor of the cluster, so it does take requests, unless it is below level.MinServing.
 func (n node) checkTakesRequests() error {
 	err := n.Serving()
 	if wire.CodeOf(err) != wire.CodeNoLeader {

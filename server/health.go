@@ -50,8 +50,6 @@ func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 		if !hasFailed || r.URL.Query().Has("verbose") {
 			checks = append(checks, Check{Name: "whole", Err: s.checkWhole(others)})
 		}
-		// The command of 0.9 trusts a 200 to include the check only if it has this header.
-		w.Header().Set("Flotilla-Checked", "whole")
 	}
 
 	code := http.StatusOK

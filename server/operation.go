@@ -55,8 +55,8 @@ func (h handler) withAuditTarget(target func(*task) string) handler {
 }
 
 // admittedBelowMinLevel lists what `flotilla cluster recover` asks for until it has given up the
-// lost nodes. The cluster then rises to the floor, and the command repeats its other requests until
-// it has. So only these operations can meet a lower level.
+// lost nodes. The cluster then rises to the minimum serving level, and the command repeats its
+// other requests until it has. So only these operations can meet a lower level.
 var admittedBelowMinLevel = []*ops.Op{
 	ops.PlanRecovery.Op, ops.Recover.Op, ops.PlanGroups.Op,
 	ops.ReviewBackup.Op, ops.ReviewBackupAt.Op, ops.ShowHeartbeat.Op, ops.ShowUpgrade.Op,

@@ -23,7 +23,7 @@ func listOrigins(ctx context.Context, t *task, q ops.OriginsRequest) (ops.Origin
 	reply := ops.Origins{
 		Keyspaces: all[:min(len(all), ops.OriginsPerReply)],
 		More:      len(all) > ops.OriginsPerReply,
-		Recorded:  view.Level() >= level.Version10,
+		Recorded:  true,
 	}
 	if q.After == 0 {
 		reply.Followers, reply.RecordsFollowers = view.Followers(), view.Level() >= level.Version11

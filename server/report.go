@@ -390,7 +390,7 @@ func (f *nodeFindings) addCertificate(expiry pki.Expiry, now time.Time) {
 
 // upgradeFindings returns a reminder to finalize the upgrade if the cluster's level, at, is below
 // the highest that this program knows. The text names no node, so that a survey lists it only once.
-// While the node is below the floor, it reports that obstacle instead.
+// While the node is below the minimum serving level, it reports that obstacle instead.
 func upgradeFindings(v *catalog.View, minLevel *flotilla.FloorObstacle) []protocol.Finding {
 	if minLevel != nil {
 		return []protocol.Finding{emit.Finding(findings.UpgradeBlocked,

@@ -235,7 +235,7 @@ func (s *Server) collect(ctx context.Context, own *protocol.Status) *protocol.St
 	ctx, cancel := context.WithTimeoutCause(ctx, reportTimeout, survey.ErrNoAnswer)
 	defer cancel()
 	others, failures := gather(ctx, s.host, own)
-	return survey.MergeWithCatalog(s.view(), own, others, failures)
+	return survey.Merge(s.view(), own, others, failures)
 }
 
 // gather fetches the reports of the peers that this node is connected to, according to its own

@@ -90,8 +90,8 @@ func TestANodeThatIsNotReadySurveysOnlyIfTheAnswerNeedsIt(t *testing.T) {
 		surveyed = false
 		answer := httptest.NewRecorder()
 		s.readyz(answer, httptest.NewRequest("GET", "/readyz?"+query, nil))
-		if answer.Code != code || surveyed != withSurvey || answer.Header().Get("Flotilla-Checked") != "whole" {
-			t.Errorf("%s: %d with %v, surveyed: %v", query, answer.Code, answer.Header(), surveyed)
+		if answer.Code != code || surveyed != withSurvey {
+			t.Errorf("%s: %d, surveyed: %v", query, answer.Code, surveyed)
 		}
 	}
 

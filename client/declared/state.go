@@ -41,7 +41,7 @@ type Actual struct {
 	Group wire.GroupID
 	// Tenant is the tenant id.
 	Tenant uint64
-	// Lineage is catalog.Group.LineageID, or 0 from a node before version 0.10.
+	// Lineage is catalog.Group.LineageID.
 	Lineage uint64
 	// Quota and Size are in bytes. Both are 0 if no replica has answered.
 	Quota, Size     int64

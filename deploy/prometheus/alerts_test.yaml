@@ -182,23 +182,6 @@ tests:
         exp_samples: [{labels: '{instance="bad"}', value: 1}]
   - interval: 1m
     input_series:
-      - {series: 'flotilla_certificate_expiry_seconds{instance="bad"}', values: 2e6+0x30}
-      - {series: 'flotilla_certificate_expiry_seconds{instance="good"}', values: 3e6+0x30}
-    promql_expr_test:
-      - expr: count by (instance) (ALERTS{alertname="FlotillaCertificateEnding",alertstate="firing"})
-        eval_time: 30m
-        exp_samples: [{labels: '{instance="bad"}', value: 1}]
-  - interval: 1m
-    input_series:
-      - {series: 'flotilla_certificate_expiry_seconds{instance="bad"}', values: 9e6+0x30}
-      - {series: 'flotilla_authority_expiry_seconds{instance="bad"}', values: 2e5+0x30}
-      - {series: 'flotilla_certificate_expiry_seconds{instance="good"}', values: 3e5+0x30}
-    promql_expr_test:
-      - expr: count by (instance) (ALERTS{alertname="FlotillaCertificateEndingNow",alertstate="firing"})
-        eval_time: 30m
-        exp_samples: [{labels: '{instance="bad"}', value: 1}]
-  - interval: 1m
-    input_series:
       - {series: 'flotilla_certificate_expiry_seconds{instance="bad"}', values: 1900+0x30}
       - {series: 'flotilla_certificate_warning_seconds{instance="bad"}', values: 1500+0x30}
       - {series: 'flotilla_certificate_critical_seconds{instance="bad"}', values: 1700+0x30}

@@ -12,7 +12,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
-	"flotilla/internal/format/level"
 	"flotilla/internal/testutil/etcdcaller"
 	"flotilla/quictransport/pki"
 	"flotilla/server/backup"
@@ -80,7 +79,7 @@ type nameRevocation struct {
 
 // occupancy is a site's record of its occupants.
 type occupancy struct {
-	// occupantOf has that of each keyspace which has got its name at upgrade level 10.
+	// occupantOf has that of each keyspace.
 	occupantOf map[flotilla.GroupID]*occupant
 	stays      []*stay
 	// These are by the name. certified has a client for each time that the name was given.
@@ -347,7 +346,7 @@ func (w *crossing) gapFor(v visitor) string {
 	switch {
 	case !slices.ContainsFunc(k.occupant.clienteles, isEarlier):
 		return ""
-	case !k.follows && w.view().Level() < level.Version10, !w.covers(k.name), !w.mustMirror():
+	case !w.covers(k.name), !w.mustMirror():
 		return gapAtStandby
 	}
 	return ""

@@ -13,7 +13,6 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/format/level"
 	"flotilla/internal/operator/keyspacerestore"
 )
 
@@ -51,29 +50,17 @@ type reservation struct {
 	others ruling
 	// holder is the occupant that the name is reserved for, or nil if the model does not know it.
 	holder *occupant
-	// isEarly says that the record was made below upgrade level 10.
-	isEarly bool
 }
 
-// reservesNames reports whether the catalog stores for which tenant a name is reserved.
-func (w *crossing) reservesNames() bool { return w.view().Level() >= level.Version10 }
-
 func (w *crossing) reserve(name string, others ruling, holder *occupant) {
-	w.reserved[name] = reservation{others, holder, !w.reservesNames()}
+	w.reserved[name] = reservation{others, holder}
 }
 
 // isUnused reports whether a name has had no tenant before the present one, if it has one.
 func (w *crossing) isUnused(k *tenant) bool { return w.reserved[k.name] == reservation{} }
 
 // rulingOnNew says whether a new tenant gets a free name.
-func (w *crossing) rulingOnNew(k *tenant) ruling {
-	r := w.reserved[k.name]
-	// The upgrade reserves every name that the catalog remembers, also one that was lifted.
-	if r.others == mustPass && r.isEarly && w.reservesNames() {
-		return eitherWay
-	}
-	return r.others
-}
+func (w *crossing) rulingOnNew(k *tenant) ruling { return w.reserved[k.name].others }
 
 // rulingOn says whether the data of o gets a free name. o is nil if the model does not know it.
 func (w *crossing) rulingOn(k *tenant, o *occupant) ruling {
@@ -102,11 +89,8 @@ func (w *crossing) rulingOnLast(k *tenant) ruling {
 
 // rulingOnCopy says whether a name may get a copy of its twin.
 func (w *crossing) rulingOnCopy(k *tenant) ruling {
-	original, r := w.twin(k).occupant, w.reserved[k.name]
+	original := w.twin(k).occupant
 	switch {
-	case !k.exists() && r.isEarly && r.holder != nil && r.holder == original:
-		// Below upgrade level 10 only a keyspace shows whose it is, and that may be gone.
-		return eitherWay
 	case !k.exists():
 		return w.rulingOn(k, original)
 	case k.occupant == nil || original == nil:
@@ -220,7 +204,7 @@ func (w *crossing) restrictUndoing(name string, to ruling) {
 func (w *crossing) rulingOnUndoing(k *tenant) ruling {
 	last, isRevoked := w.revoked[k.name]
 	switch {
-	case !w.reservesNames() || last.isCertain:
+	case last.isCertain:
 		return mustRefuse
 	case isRevoked || w.wasDisturbed: // a command that is repeated revokes twice
 		return eitherWay

@@ -251,9 +251,7 @@ func (w *crossing) named(k *tenant, group flotilla.GroupID, c *content) {
 	k.saved = nil
 	w.contents[group] = c
 	w.awaitCatalog()
-	if w.reservesNames() {
-		w.occupantOf[group] = k.occupant
-	}
+	w.occupantOf[group] = k.occupant
 	if c.quota == 0 || w.rightsOnly {
 		w.setQuota(k)
 	}
@@ -500,10 +498,6 @@ var rightsSteps = []crossingStep{
 		}))
 		w.note("%s", k.name)
 		w.noteRevoked(k, true)
-		// Below upgrade level 10, a revocation may be the only trace of a tenant.
-		if !k.exists() && !w.reservesNames() && w.isUnused(k) {
-			w.reserve(k.name, eitherWay, nil)
-		}
 	}},
 	{"unrevoke", rows(ops.Unrevoke), onTenant(1, anyName), (*crossing).unrevoke},
 	{"auth on", nil, onTenant(3, func(w *crossing, k *tenant) bool { return w.serves(k) && !k.switched && !k.auth }), (*crossing).switchAuth},

@@ -24,7 +24,8 @@ func TestNewClusterServesAtTheTopLevel(t *testing.T) {
 }
 
 // A joiner that is admitted before the founder has raised the level would keep the cluster at the
-// floor, without a founding mark. That moment is short, so the joiner starts at many times.
+// minimum serving level, without a founding mark. That moment is short, so the joiner starts at
+// many times.
 func TestEarlyJoinerLeavesANewClusterAtTheTopLevel(t *testing.T) {
 	for delay := time.Duration(0); delay < 100*time.Millisecond; delay += 10 * time.Millisecond {
 		simulated(t, 2, func(t *testing.T, c *testCluster) {

@@ -61,7 +61,7 @@ func TestDeadVoterIsReplacedOnceItsLeaderReachesGroup0(t *testing.T) {
 }
 
 func TestReplicationChangesUnderLoad(t *testing.T) {
-	for name, top := range map[string]level.Level{"at the floor": level.MinServing, "at the top level": level.Top} {
+	for name, top := range map[string]level.Level{"at the minimum serving level": level.MinServing, "at the top level": level.Top} {
 		t.Run(name, func(t *testing.T) {
 			simulated(t, 5, func(t *testing.T, c *testCluster) { changeReplicationUnderLoad(t, c, top) })
 		})

@@ -90,7 +90,7 @@ func formatNumber(c *ast.ValueSpec) (_ uint64, found bool) {
 	return number, err == nil
 }
 
-// A format that a constant numbers is written whatever the operator has finalized, so version 0.9
+// A format that a constant numbers is written whatever the operator has finalized, so version 0.10
 // must know it. A writer gets any newer number from Level.Format, with the level of its cluster.
 func TestEveryStoredFormatNamesItsLevel(t *testing.T) {
 	seen := map[string]bool{}

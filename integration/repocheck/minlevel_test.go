@@ -31,7 +31,7 @@ func levelsBelowMinLevel(t *testing.T) (names []string) {
 		}
 	}
 	if len(names) != int(level.MinServing)-1 {
-		t.Fatalf("the levels below the floor are not all found: %v", names)
+		t.Fatalf("the levels below the minimum serving level are not all found: %v", names)
 	}
 	return names
 }
@@ -58,7 +58,7 @@ func TestOnlyReadersOfOldDataKnowLevelsBelowMinLevel(t *testing.T) {
 		ast.Inspect(f.ast, func(n ast.Node) bool {
 			if name, ok := n.(*ast.SelectorExpr); ok && slices.Contains(below, name.Sel.Name) {
 				if pkg, ok := name.X.(*ast.Ident); ok && pkg.Name == imported {
-					t.Errorf("%s: level.%s is below the floor: delete the branch, or move it to a file old*.go",
+					t.Errorf("%s: level.%s is below the minimum serving level: delete the branch, or move it to a file old*.go",
 						fset.Position(n.Pos()), name.Sel.Name)
 				}
 			}

@@ -114,7 +114,6 @@ var releasedTexts = []struct{ pkg, words string }{
 	{"catalog", "can be undone"},
 	{"internal/host/bootstrap", " (which has shut it out)"},
 	{"internal/host/bootstrap", " (which has removed it)"},
-	{"internal/host/steward", "the cluster uses keyspaces: join with a program that has them"},
 	{"server/link", "the source was restored to a lower revision than the copy has, or the cluster from before its restore has come back"},
 	{"server/link", "no member of the source has served any voter"},
 	{"server/link", "the source has had no quorum"},

@@ -292,8 +292,8 @@ func (h *Host) registerAndServe() {
 // startLeaderlessFallback lets a starting node go on if group 0 stays without a leader. It starts
 // two goroutines, which give up when ctx ends:
 //  1. The first makes the node Provisional, so that it answers requests that need no leader.
-//  2. The second also waits until the catalog is at the floor and the node reaches the leader of
-//     another group, and then calls serve.
+//  2. The second also waits until the catalog is at the minimum serving level and the node reaches
+//     the leader of another group, and then calls serve.
 func (h *Host) startLeaderlessFallback(ctx context.Context, serve func()) {
 	const evenIfIsolated, unlessIsolated = true, false
 	h.tasks.Go(func() { h.gaveUpOnLeader.Store(h.awaitLeaderless(ctx, evenIfIsolated)) })

@@ -98,7 +98,7 @@ type FloorObstacle = steward.FloorObstacle
 // version serves. Once false, it stays so. It is exported for flotilla's own packages.
 func (h *Host) BelowMinLevel() bool { return h.View().Level() < h.minLevel }
 
-// WaitMinLevel blocks while BelowFloor is true. If ctx ends or the node closes first, the error
+// WaitMinLevel blocks while BelowMinLevel is true. If ctx ends or the node closes first, the error
 // says what the cluster waits for. It is exported for flotilla's own packages.
 func (h *Host) WaitMinLevel(ctx context.Context) error {
 	if !h.BelowMinLevel() {
@@ -112,8 +112,8 @@ func (h *Host) WaitMinLevel(ctx context.Context) error {
 	return h.MinLevelErr()
 }
 
-// MinLevelErr returns the error with which the node refuses requests while BelowFloor is true, and
-// otherwise nil. It is exported for flotilla's own packages.
+// MinLevelErr returns the error with which the node refuses requests while BelowMinLevel is true,
+// and otherwise nil. It is exported for flotilla's own packages.
 func (h *Host) MinLevelErr() error {
 	if !h.BelowMinLevel() {
 		return nil
@@ -132,8 +132,8 @@ func minLevelText(o *FloorObstacle) string {
 	return fmt.Sprintf("the cluster has upgrade level %d, and %s: %s", level.MinServing, o.Why, o.Next)
 }
 
-// RecoversBelowMinLevel reports whether the node is below the floor, and has started far enough to
-// direct a recovery. It is exported for flotilla's own packages.
+// RecoversBelowMinLevel reports whether the node is below the minimum serving level, and has
+// started far enough to direct a recovery. It is exported for flotilla's own packages.
 func (h *Host) RecoversBelowMinLevel() bool {
 	if !h.BelowMinLevel() || h.membershipInDoubt() {
 		return false
@@ -146,8 +146,9 @@ func (h *Host) RecoversBelowMinLevel() bool {
 	}
 }
 
-// waitsOnlyForMinLevel reports whether the node would serve if the cluster were at the floor. It
-// then admits joiners, because the rise needs every member, also one that has lost its disk.
+// waitsOnlyForMinLevel reports whether the node would serve if the cluster were at the minimum
+// serving level. It then admits joiners, because the rise needs every member, also one that has
+// lost its disk.
 //
 // A new cluster waits for its founders instead. They can take it to the top level, and give it its
 // founding mark, only until a node has registered, and the admission of a joiner registers it.
@@ -163,8 +164,9 @@ func (h *Host) waitsOnlyForMinLevel() bool {
 	}
 }
 
-// minLevelObstacle returns what the node waits for, or nil if it is at the floor. A new cluster
-// begins below the floor too, but waits only for its founders, which Health.Awaited reports.
+// minLevelObstacle returns what the node waits for, or nil if it is at the minimum serving level. A
+// new cluster begins below the minimum serving level too, but waits only for its founders, which
+// Health.Awaited reports.
 func (h *Host) minLevelObstacle() *FloorObstacle {
 	if !h.BelowMinLevel() || bootstrap.IsNew(h.View()) {
 		return nil
@@ -172,9 +174,9 @@ func (h *Host) minLevelObstacle() *FloorObstacle {
 	return new(h.steward.MinLevelObstacle())
 }
 
-// checkMinLevel returns an error while the node is below the floor. The rise normally takes a
-// moment once group 0 has a leader, and a program may use a single node right after Open. So in
-// these cases a request waits briefly.
+// checkMinLevel returns an error while the node is below the minimum serving level. The rise
+// normally takes a moment once group 0 has a leader, and a program may use a single node right
+// after Open. So in these cases a request waits briefly.
 func (h *Host) checkMinLevel(ctx context.Context) error {
 	if !h.BelowMinLevel() {
 		return nil
@@ -200,7 +202,8 @@ func (g *Group) checkMinLevel(ctx context.Context) error {
 	return g.host.checkMinLevel(ctx)
 }
 
-// noteMinLevel wakes the callers of WaitMinLevel if the catalog has reached the floor.
+// noteMinLevel wakes the callers of WaitMinLevel if the catalog has reached the minimum serving
+// level.
 func (h *Host) noteMinLevel() {
 	if !h.BelowMinLevel() {
 		h.atMinLevelOnce.Do(func() { close(h.atMinLevel) })
@@ -212,7 +215,7 @@ func (h *Host) noteMinLevel() {
 func (h *Host) avoidsLeading() bool { return h.BelowMinLevel() && h.View().AnyRegistered() }
 
 // logMinLevelWait logs what the node waits for, whenever that changes and every remindInterval,
-// until it is at the floor.
+// until it is at the minimum serving level.
 func (h *Host) logMinLevelWait() {
 	var logged FloorObstacle
 	var loggedAt time.Time

@@ -39,14 +39,14 @@ type probed struct {
 
 func (p probed) Context() context.Context { return probe.With(p.TB.Context(), p.node) }
 
-// beforeAndAfterFinalizing runs a test with the keyspaces shop and other, at the last three levels.
+// beforeAndAfterFinalizing runs a test with the keyspaces shop and other, at the last two levels.
 func beforeAndAfterFinalizing(t *testing.T, test func(*testing.T, namedKeyspaces)) {
-	for _, at := range []level.Level{level.Version09, level.Version10, level.Version11} {
+	for _, at := range []level.Level{level.Version10, level.Version11} {
 		t.Run(fmt.Sprint("level ", at), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				node := &probe.Node{TopLevel: at}
 				c := asNamed(t, etcdtest.Simulate(probed{t, node}, etcdtest.Options{TLS: true, Complete: true}))
-				// A node that lacks the top level begins at the floor.
+				// A node that lacks the top level begins at the minimum serving level.
 				mustValue(node.ProposeMeta(t.Context(), catalog.RaiseLevel{To: at}.Append(nil)))
 				wantError(t, equal(c.Node(1).Host.View().Level(), at), nil)
 				c.add("shop", "other")

@@ -71,7 +71,7 @@ func (s *Server) accessDenied(k *keyspace) error {
 }
 
 // checkContact returns an error if this node has been unable for too long to confirm that its
-// catalog is up to date, or if that catalog is below the floor.
+// catalog is up to date, or if that catalog is below the minimum serving level.
 func (s *Server) checkContact() error {
 	if err := cmp.Or(inside.Host(s.host).MinLevelErr(), s.contact.Err()); err != nil {
 		return status.Error(codes.Unavailable, "flotilla: "+err.Error())

@@ -58,8 +58,7 @@ var (
 	flagsService = peerrpc.NewService("keyspace.retention", peerrpc.Empty, recordOf[retention.Policy]())
 	// limitsService answers with the limits of a node's etcd port, or with nil if it has none.
 	limitsService = peerrpc.NewService("keyspace.limits", peerrpc.Empty, peerrpc.Optional(recordOf[RequestLimits]()))
-	// hostsService answers with the host names by which clients reach a node's etcd port. Versions
-	// before 0.10 lack it.
+	// hostsService answers with the host names by which clients reach a node's etcd port.
 	hostsService = peerrpc.NewService("keyspace.hosts", peerrpc.Empty, recordOf[hostsReply]())
 
 	// creditService asks a keyspace's leader for credit of its write rate.
@@ -180,7 +179,8 @@ func callLeader[Q, R any](
 }
 
 // groupForPeer returns the handle with which this node acts on a peer's call. A peer of the last
-// release serves below the floor, and its requests must not fail because this node waits.
+// release serves below the minimum serving level, and its requests must not fail because this node
+// waits.
 func (n *Node) groupForPeer(id flotilla.GroupID) *flotilla.Group {
 	if inside.Host(n.host).BelowMinLevel() {
 		return inside.Unheld(n.host.Group(id))

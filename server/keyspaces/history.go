@@ -83,7 +83,6 @@ func (n *Node) staleMachine(g flotilla.GroupID) *mvcc.Machine {
 func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyRequest) (history, error) {
 	summary := m.Summary()
 	result := history{
-		skip:      q.skip,
 		From:      q.from,
 		Compacted: summary.Compacted,
 		revision:  summary.Revision,

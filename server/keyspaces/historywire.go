@@ -129,9 +129,9 @@ type history struct {
 	// nodes.
 	revision int64
 	term     flotilla.Term
-	// skip is copied from the request, and a node of version 0.9 checks that. nextSkip is the skip
-	// for the next request if the response ends within revision From, and otherwise 0.
-	skip, nextSkip int64
+	// nextSkip is the skip for the next request if the response ends within revision From, and
+	// otherwise 0.
+	nextSkip int64
 	// neededBytes is the size of the first event if that alone exceeds maxBytes, and otherwise 0.
 	neededBytes int
 	// onlyRanges says that the response has only the events of the request's ranges (a leap).
@@ -163,7 +163,7 @@ const (
 	historyPut
 	historyDelete
 	historyPrev
-	historySkip
+	_ // Version 0.10 sends this field, and ignores it.
 	historyNextSkip
 	historyNeededBytes
 	historyTerm
@@ -174,7 +174,6 @@ func (h history) encode() []byte {
 	b := mvccwire.AppendInt(nil, historyThrough, h.Through)
 	b = mvccwire.AppendInt(b, historyCompacted, h.Compacted)
 	b = mvccwire.AppendInt(b, historyRevision, h.revision)
-	b = mvccwire.AppendInt(b, historySkip, h.skip)
 	b = mvccwire.AppendInt(b, historyNextSkip, h.nextSkip)
 	b = mvccwire.AppendInt(b, historyNeededBytes, int64(h.neededBytes))
 	b = mvccwire.AppendInt(b, historyTerm, int64(h.term))
@@ -206,7 +205,6 @@ func decodeHistory(from int64, b []byte) (history, error) {
 		Compacted: ints[historyCompacted],
 		revision:  ints[historyRevision],
 	}
-	h.skip = ints[historySkip]
 	h.nextSkip = ints[historyNextSkip]
 	h.neededBytes = int(ints[historyNeededBytes])
 	h.term = flotilla.Term(ints[historyTerm])

@@ -13,7 +13,7 @@ imagePullPolicy: IfNotPresent
 imagePullSecrets: []
 # After a new image, the cluster stays at the last release's upgrade level, so that `helm rollback` to that release works. To turn the new
 # features on, set this to the top level that `flotilla cluster upgrade` shows. That cannot be undone. A new cluster begins at the top.
-# Whatever this value, the first pod of 0.11 finalizes level 9, which ends the way back to 0.8. Pods older than 0.9 must get 0.9 first.
+# Whatever this value, the first pod of 0.11 finalizes level 10, which ends the way back to 0.9. Pods older than 0.10 must get 0.10 first.
 upgradeLevel: 0
 
 # The step to take after the loss of most volumes ("recover") or of all ("restore --from=LOCATION"), with its flags. Without --confirm=TIME it

@@ -142,7 +142,7 @@ type DescribedKeyspace struct {
 	// Tenant is the keyspace's tenant id.
 	Tenant uint64 `record:",optional"`
 	// Lineage is the keyspace's catalog.Group.LineageID, and OwnAfter that of the name's
-	// catalog.Reservation. A node before version 0.10 leaves these and Reserved empty.
+	// catalog.Reservation.
 	Lineage, OwnAfter uint64 `record:",optional"`
 	// Reserved says why a new keyspace gets the name only after `flotilla keyspace reuse`.
 	Reserved string `cut:"text" record:",optional"`

@@ -30,7 +30,8 @@ type Origins struct {
 	// Keyspaces is sorted by group. More says that further ones follow.
 	Keyspaces []Origin `max:"groups"`
 	More      bool
-	// Recorded is false below upgrade level 10, where a copy looks like any other keyspace.
+	// Recorded is false below upgrade level 10, where a copy looks like any other keyspace. Only a
+	// backup or a node of version 0.10 can report that.
 	Recorded bool
 	// Followers are the other clusters that have copied keyspaces. Only the first reply has them.
 	// RecordsFollowers is false below upgrade level 11.

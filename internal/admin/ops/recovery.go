@@ -305,9 +305,8 @@ type GroupPlans struct {
 	Groups []GroupRecovery `max:"groups"`
 	// Next is where the next page of a plan begins, or 0 after the last.
 	Next wire.GroupID
-	// Finalizes is never set. The command of version 0.9 would then finalize the upgrade, and go
-	// beyond the floor.
-	Finalizes bool
+	// Unused keeps the positions of the fields below, which version 0.10 sends and expects.
+	Unused bool
 	// BackupError says why the backup cannot be read.
 	BackupError string `cut:"text"`
 	// OnlyInBackup are the keyspaces that the catalog has lost. Only the first page of a plan

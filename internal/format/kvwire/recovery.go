@@ -9,11 +9,10 @@ import (
 // This file has what a node needs to recover a group of kv. The node must not import package kv,
 // because every program that embeds flotilla would then depend on it.
 
-// Version is the first field of every command and query. OpOpen, OpRaise and QueryGet are values of
+// Version is the first field of every command and query. OpRaise and QueryGet are values of
 // the second. The numbers never change.
 const (
 	Version  = 1
-	OpOpen   = 3
 	OpRaise  = 5
 	QueryGet = 1
 )
@@ -25,9 +24,6 @@ type MachineMark struct{}
 func appendHead(dst []byte, n int, op uint64) []byte {
 	return wire.AppendUint(wire.AppendUint(wire.AppendArray(dst, n), Version), op)
 }
-
-// AppendOpen appends the command that opens a session.
-func AppendOpen(dst []byte) []byte { return appendHead(dst, 2, OpOpen) }
 
 // AppendRaise appends the command that takes a group's revision to at least floor.
 func AppendRaise(dst []byte, floor Revision) []byte {

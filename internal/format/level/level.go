@@ -59,7 +59,7 @@ const (
 	Top = Version11
 	// MinServing is the lowest level at which a cluster serves. It is the top level of the oldest
 	// release whose nodes may run beside this program.
-	MinServing = Version09
+	MinServing = Version10
 )
 
 // FinalizeCommand is the command with which an operator raises a cluster's level. Error messages

@@ -11,13 +11,13 @@ import (
 var released = map[Level]uint32{
 	Base:      0x93b0dd9e,
 	Keyspaces: 0x83715818,
-	Tenants:   0x3c3d0e70,
-	Numbered:  0x5a60e638,
+	Tenants:   0x54e07251,
+	Numbered:  0x36e64b67,
 	Version05: 0x9f8050f6,
 	Version06: 0xfb5afbf1,
 	Version07: 0xef167a41,
-	Version08: 0x2365b165,
-	Version09: 0x268405f6,
+	Version08: 0x1dafcc45,
+	Version09: 0x7fde895e,
 	Version10: 0xa7c57d54,
 }
 
@@ -56,15 +56,15 @@ func TestFieldWithoutALevelCountsAsTop(t *testing.T) {
 	}
 }
 
-// The readers and writers of these formats know one number each, which they take from the floor. A
-// floor with another number would make them refuse the files of earlier releases.
+// The readers and writers of these formats know one number each, which they take from the minimum
+// serving level. A level with another number would make them refuse the files of earlier releases.
 func TestMinLevelKeepsTheFormatsThatHaveOneReader(t *testing.T) {
 	for name, want := range map[string]uint64{
 		"aside": 1, "backup lacking": 1, "backup moved": 1, "given-up": 1, "gone": 1, "history-ages": 1,
 		"keyspace state": 3, "kinds": 1, "resolved": 1, "snapshot": 2,
 	} {
 		if got := MinServing.Format(name); got != want {
-			t.Errorf("the floor has format %d of %q: teach its reader format %d first", got, name, want)
+			t.Errorf("the minimum serving level has format %d of %q: teach its reader format %d first", got, name, want)
 		}
 	}
 }

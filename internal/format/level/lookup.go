@@ -38,12 +38,8 @@ func OfSetting(name string) (_ Level, listed bool) {
 // OfKeyspaceOp returns the level that an operation on a keyspace needs, which is at least
 // MinServing. op is an mvccwire.Op.
 func OfKeyspaceOp(op byte) (_ Level, listed bool) {
-	for l := MinServing; l <= Top && op != 0; l++ {
-		if op <= table[l].lastKeyspaceOp {
-			return l, true
-		}
-	}
-	return Top, false
+	l, listed := find(func(a *additions) bool { return op != 0 && op <= a.lastKeyspaceOp })
+	return max(l, MinServing), listed
 }
 
 // OfField returns the level that a field of a record needs. A record is a struct that is stored or

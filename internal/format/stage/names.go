@@ -57,7 +57,7 @@ func MayBeResumedFrom(held, name string) bool {
 }
 
 // Guess returns the stage that the name of the keyspace id suggests, and the name without its
-// suffix. It is only for a source that has no row, such as a node before version 0.9. It cannot
+// suffix. It is only for a caller that does not have the keyspace's row. It cannot
 // tell a kept keyspace from a replaced one.
 func Guess(name string, id wire.GroupID) (_ Stage, stem string) {
 	if stem, found := strings.CutSuffix(name, ReplacedSuffix(id)); found {

@@ -11,7 +11,7 @@ func storesTenantsAndMissing(saved *catalog.View) bool { return saved.Level() >=
 
 // ToleratesRevokedMembers reports whether a member may take part with a revoked certificate. Below
 // level 6 a cluster can have such a member, and refusing it could cost the quorum. The cluster does
-// not rise to the floor until that node has a new certificate.
+// not rise to the minimum serving level until that node has a new certificate.
 func ToleratesRevokedMembers(v *catalog.View) bool { return v.Level() < level.Version06 }
 
 // RecordsKinds reports whether every program that can have run on the catalog v has recorded its

@@ -25,8 +25,9 @@ type Node struct {
 	// TopLevel, if set, is the highest upgrade level that the node claims to support. It makes the
 	// node look like one of an older version.
 	TopLevel level.Level
-	// NoMinLevel makes the node serve at any upgrade level and raise none by itself, as version 0.9
-	// does. A TopLevel below level.MinServing implies it.
+	// NoMinLevel makes the node serve at any upgrade level and raise none by itself, so that it can
+	// play the last release before its upgrade is finalized. A TopLevel below level.MinServing
+	// implies it.
 	NoMinLevel bool
 	// ClientSocket, if set, opens the sockets from which package server asks the peers for their
 	// status. Otherwise real sockets are used.

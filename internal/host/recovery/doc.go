@@ -44,4 +44,5 @@
 //	lostname.go     whether a lost change has given a name to another group
 //	raise.go        the higher revision of a keyspace that has outlived its successor
 //	gonefile.go     the stored lists of the nodes and directories that are refused
+//	oldcatalogs.go  what a recovery does at an old upgrade level
 package recovery

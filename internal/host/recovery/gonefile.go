@@ -17,8 +17,8 @@ import (
 // connections this node refuses ("shuts out").
 const goneFile = "gone"
 
-// goneFormat returns the version number of the file's format. The file is written below the floor
-// too, since the cluster can rise only after the recovery.
+// goneFormat returns the version number of the file's format. The file is written below the minimum
+// serving level too, since the cluster can rise only after the recovery.
 func goneFormat() uint64 { return level.MinServing.Format(goneFile) }
 
 // goneRecord is the content of goneFile, after a 4-byte checksum. Generation identifies the data

@@ -40,11 +40,6 @@ var (
 		peerrpc.Record[replicasRequest](&codec),
 		peerrpc.Record[replicaReports](&codec),
 	)
-	// replicaService is the call that returns a node's report on its replica of one group. Only a
-	// node of version 0.9 makes it, after replicasService has failed.
-	replicaService = peerrpc.NewService(
-		"flotilla.recovery.replica", peerrpc.GroupID, peerrpc.Record[ReplicaReport](&codec),
-	)
 	// queryService has a node's replica answer a query from whatever state it is in. An ordinary
 	// stale read will not do for a recovery: a restarted replica refuses that until it has replayed
 	// its log, which it cannot finish without a leader.
@@ -100,9 +95,6 @@ func (s *Survivor) serveDataGroups(server peerrpc.Server) {
 			s.describeKeyspace(ctx, q.Groups[i], &reports[i])
 		}
 		return replicaReports{reports}, nil
-	})
-	replicaService.Serve(server, func(_ context.Context, _ wire.NodeID, id wire.GroupID) (ReplicaReport, error) {
-		return s.ReportGroup(id), nil
 	})
 	queryService.Serve(server, func(ctx context.Context, _ wire.NodeID, q replicaQuery) ([]byte, error) {
 		// A node of version 0.10 sends kv's query to any machine, which might misread it.

@@ -199,7 +199,7 @@ func (gs Groups) plan(ctx context.Context, q ops.LostGroups) (plans []*groupPlan
 // then keep the keyspace id because that has lost its name (catalog.Recover).
 func willBeKept(v *catalog.View, id wire.GroupID, remaining []wire.NodeID) bool {
 	g, _ := v.FindGroup(id)
-	if !g.Stage().HasLostName() || g.Last.NeedsNoBackup || v.Level() < level.Version09 {
+	if !g.Stage().HasLostName() || g.Last.NeedsNoBackup || !keepsFormerKeyspaces(v) {
 		return false
 	}
 	meta, _ := v.FindGroup(wire.MetadataGroup)
@@ -416,8 +416,8 @@ func (p *groupPlan) choose(v *catalog.View, withoutBackup bool) {
 	canBeRestored := p.Keyspace != "" || isRouted
 	// A keyspace that has lost its name is not restored, but deleted in favor of the backup's copy.
 	// Only an operator may do that to one that is kept, so it goes on from its survivors too. So
-	// does one that was resumed, and that the rise to the floor has made live under its temporary
-	// name.
+	// does one that was resumed, and that the rise to the minimum serving level has made live under
+	// its temporary name.
 	g, _ := v.FindGroup(p.Group)
 	mustStay := g.IsKept() || p.willBeKept || g.WasResumed()
 	staysBesideCopy := mustStay && p.Backup.Name != "" && p.Backup.Name != p.Keyspace

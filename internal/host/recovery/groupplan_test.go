@@ -191,7 +191,7 @@ func TestWhichGroupsANodeRecovers(t *testing.T) {
 		"given up":          {edit: none, ahead: true, withoutBackup: true, elected: groups{1, 2, 3}, done: groups{1, 2, 3}, newTimelines: 1},
 		"unreadable":        {edit: none, unreadable: true, problem: "cannot be read"},
 		"unreadable, known": {edit: none, unreadable: true, withoutBackup: true, elected: groups{1, 2, 3}, done: groups{1, 2, 3}, newTimelines: 1},
-		"below the floor": {
+		"below the minimum serving level": {
 			edit:    func(_ wire.GroupID, r *ReplicaReport) { r.Report.Level = level.MinServing - 1 },
 			elected: groups{1},
 			done:    groups{1},

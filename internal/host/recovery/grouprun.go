@@ -293,7 +293,7 @@ func (gs Groups) orderToLead(ctx context.Context, r *rescue) {
 	case r.initial.ownMachine:
 		service = leadOwnGroupService
 	default:
-		order.First = FirstOfKV(gs.At.View().Level(), time.Now())
+		order.First = FirstOfKV(time.Now())
 	}
 	_, _ = service.Call(ctx, gs.At, r.candidate.Node, order)
 }

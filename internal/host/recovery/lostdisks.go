@@ -27,8 +27,8 @@ import (
 // The catalog then lists the node's replicas as lost, and the data groups are recovered as usual.
 
 // diskLevel is the upgrade level that step 1 needs. A cluster that has lost its quorum below the
-// floor may lack it. A directory is then given up only if group 0 has its quorum, and so has only
-// one history.
+// minimum serving level may lack it. A directory is then given up only if group 0 has its quorum,
+// and so has only one history.
 var diskLevel, _ = level.OfFormat(givenUpFile, 1)
 
 // maxGivenUp bounds the directories that a survivor refuses. Beyond it the oldest are forgotten,

@@ -57,12 +57,8 @@ func CheckKV(ctx context.Context, id wire.GroupID, query Query) error {
 }
 
 // FirstOfKV returns the command with which a recovered group of package kv begins. It changes no
-// key, and raises the revision to that of the clock. Below level 10 a replica may not know that
-// command, so it only opens a session.
-func FirstOfKV(at level.Level, now time.Time) []byte {
-	if at.Format("kv raise") == 0 {
-		return kvwire.AppendOpen(nil)
-	}
+// key, and raises the revision to that of the clock.
+func FirstOfKV(now time.Time) []byte {
 	return kvwire.AppendRaise(nil, kvwire.Revision(revisions.Fresh(0, now)))
 }
 

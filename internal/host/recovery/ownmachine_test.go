@@ -64,7 +64,7 @@ func TestSurvivorShieldsAnOwnMachineFromAnOldDirector(t *testing.T) {
 	if wire.CodeOf(err) != wire.CodeBadRequest {
 		t.Errorf("the query: %v", err)
 	}
-	order := GroupOrder{Group: 1, Survivors: ids{1}, First: FirstOfKV(level.Top, time.Now())}
+	order := GroupOrder{Group: 1, Survivors: ids{1}, First: FirstOfKV(time.Now())}
 	if _, err := leadGroupService.Call(t.Context(), calls, 1, order); wire.CodeOf(err) != wire.CodeBadRequest {
 		t.Errorf("the order: %v", err)
 	}

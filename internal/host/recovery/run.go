@@ -104,7 +104,7 @@ func Run(ctx context.Context, director Node, q ops.LostNodes) (ops.Recovery, err
 	begun := false            // a step has been carried out
 	removedByCommit := false  // some step was a Step.Remove, so group 0 has kept its quorum
 	forced := false           // some step was a forced election
-	var minLevelDue time.Time // until when Run waits for the floor, once it has begun to
+	var minLevelDue time.Time // when the wait for level.MinServing ends, once it has begun
 	for {
 		step, reports, err := decide(ctx, director, q)
 		removedByCommit = removedByCommit || step.Remove
@@ -142,8 +142,8 @@ func Run(ctx context.Context, director Node, q ops.LostNodes) (ops.Recovery, err
 
 func isBelowMinLevel(r Report) bool { return r.Level < level.MinServing }
 
-// minLevelDeadline returns when a wait for the floor ends that begins now. It leaves half of the
-// time of ctx for the summary.
+// minLevelDeadline returns when a wait for the minimum serving level ends that begins now. It
+// leaves half of the time of ctx for the summary.
 func minLevelDeadline(ctx context.Context) time.Time {
 	wait := minLevelTimeout
 	if end, ok := ctx.Deadline(); ok {

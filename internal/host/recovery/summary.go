@@ -64,8 +64,9 @@ func summarize(ctx context.Context, at Node, q ops.LostNodes, reports []Report, 
 	// earlier recovery has listed all of q.Nodes as Gone.
 	assumeForced := merged.Recovery.Index > 0 && len(q.Nodes) > 0 && includesAll(merged.Recovery.Gone, q.Nodes)
 	keptQuorum := q.WithQuorum && isMajority(survivors, &merged.Members) && !assumeForced
-	// Finalizes warns that the cluster rises to the floor once the lost nodes are removed. Unknown
-	// lists the groups of which a survivor has a replica although the catalog does not know them.
+	// Finalizes warns that the cluster rises to the minimum serving level once the lost nodes are
+	// removed. Unknown lists the groups of which a survivor has a replica although the catalog does
+	// not know them.
 	summary := ops.Recovery{
 		Done:       done,
 		Gone:       q.Nodes,

@@ -232,8 +232,8 @@ func (s *Survivor) Lead(o Order) error {
 // remove takes the nodes of o out of a cluster whose group 0 has its quorum. It does nothing if o
 // is late, or if one of the nodes is not yet shut out, by this node or by the catalog.
 //
-// Below the floor, the catalog may be unable to list nodes as shut out. remove then only marks them
-// as removed, which lets the cluster rise.
+// Below the minimum serving level, the catalog may be unable to list nodes as shut out. remove then
+// only marks them as removed, which lets the cluster rise.
 func (s *Survivor) remove(ctx context.Context, o NodesOrder) error {
 	v, gone := s.View(), o.Nodes
 	if o.isLate(v) || !includesAll(union(s.shutOutNodes(), v.Recovery().Gone), gone) {

@@ -384,7 +384,8 @@ func (a *Admin) decideAndProposeResult(
 	return a.decideAndProposeAtAnyLevel(ctx, decide, use)
 }
 
-// decideAndProposeAtAnyLevel is decideAndProposeResult, but also works below the floor.
+// decideAndProposeAtAnyLevel is decideAndProposeResult, but also works below the minimum serving
+// level.
 func (a *Admin) decideAndProposeAtAnyLevel(
 	ctx context.Context,
 	decide func(*catalog.View) (catalog.Change, error),

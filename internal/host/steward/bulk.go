@@ -60,9 +60,6 @@ func (s *Steward) Vet(command []byte) error {
 		return s.vetNewKeyspace(c.Name)
 	case catalog.BeginImport:
 		return s.vetNewKeyspace(c.Name)
-	case catalog.Upgrade:
-		// A node of version 0.9 may propose it while the cluster is below the floor.
-		return s.validateRaise(c, goal{level: c.Level()})
 	case catalog.RaiseLevel:
 		return s.validateRaise(c, goal{level: c.To, machine: c.Machine.Required})
 	case catalog.PlaceGroup:

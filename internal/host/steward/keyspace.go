@@ -11,7 +11,6 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
-	"flotilla/internal/format/level"
 	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/util/phrase"
 	"flotilla/internal/util/syncutil"
@@ -37,8 +36,7 @@ var ErrProgramLacksKeyspaces = &wire.Error{
 	Detail: "this program has no keyspaces: see package server/keyspaces",
 }
 
-// errNeedsKeyspaces refuses a joining node that has not said that its program hosts keyspaces. The
-// text of its Detail must never change, because a joiner of version 0.9 recognizes the error by it.
+// errNeedsKeyspaces refuses a joining node that has not said that its program hosts keyspaces.
 var errNeedsKeyspaces = &wire.Error{
 	Code:   wire.CodeConflict,
 	Detail: "the cluster uses keyspaces: join with a program that has them",
@@ -93,7 +91,7 @@ func (a *Admin) CreateKeyspace(ctx context.Context, name string) (wire.GroupID, 
 	}
 
 	create.Name, create.At = name, time.Now().UnixMilli()
-	create.Provenance = a.s.provenanceToPropose(newTenant)
+	create.Provenance = a.s.withPolicyOfNames(newTenant)
 	create.Leader = a.s.firstUp(append([]wire.NodeID{create.Leader}, create.Voters...))
 	// r.Value is the id of the new group, or after RefusedName that of the group that has the name.
 	r, err := a.s.propose(ctx, create)
@@ -144,21 +142,13 @@ func (a *Admin) ImportKeyspaceOf(
 		return imported, stageError(err)
 	}
 	// Staging may have taken long.
-	returning, notes, err := a.admitNameAgain(ctx, name, p)
+	notes, err := a.admitNameAgain(ctx, name, p)
 	if err != nil {
 		return imported, errors.Join(err, staged.Discard())
 	}
 
-	i := catalog.Import{Kind: catalog.KeyspaceKind, Name: name, Provenance: a.s.provenanceToPropose(p)}
-	id, err := a.importStaged(ctx, i, neverExpires, staged, func(ctx context.Context, id wire.GroupID) error {
-		// Below upgrade level 10, no command of the import carries the tenant id.
-		if returning != 0 && i.Provenance.IsZero() {
-			if err := a.SetTenant(ctx, id, returning); err != nil {
-				return err
-			}
-		}
-		return a.s.awaitVoters(ctx, id)
-	})
+	i := catalog.Import{Kind: catalog.KeyspaceKind, Name: name, Provenance: a.s.withPolicyOfNames(p)}
+	id, err := a.importStaged(ctx, i, neverExpires, staged, a.s.awaitVoters)
 	return protocol.Imported{Group: id, Notes: notes}, err
 }
 
@@ -232,12 +222,6 @@ func (a *Admin) CheckCanCreateKeyspace(ctx context.Context, name string, p catal
 	// An import needs group 0 only after it has read all of its input, which would be in vain.
 	if err := a.s.checkCatalogInReach(ctx); err != nil {
 		return err
-	}
-	// Below upgrade level 10 only this check protects a name, so it needs the latest deletions.
-	if a.s.cfg.Meta.View().Level() < level.Version10 {
-		if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
-			return err
-		}
 	}
 	// Check the name and the nodes against this node's catalog. That catalog may be stale, so
 	// decideCurrent catches up and checks again if the function returns an error or no command. The

@@ -8,7 +8,6 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/format/level"
-	"flotilla/internal/format/stage"
 	"flotilla/internal/util/phrase"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
@@ -19,8 +18,7 @@ import (
 // in the log of group 0: what a command does depends on the level, and the replicas have stopped at
 // different indexes, so no node may migrate its own catalog.
 
-// minLevelPeerTimeouts bounds one attempt of ReachMinLevel, as a multiple of Config.Silence. It
-// leaves time for checkResumedAreKnown to name a silent node.
+// minLevelPeerTimeouts bounds one attempt of ReachMinLevel, as a multiple of Config.Silence.
 const minLevelPeerTimeouts = 30
 
 // FloorObstacle says what keeps a cluster from rising to level.MinServing, and what the operator
@@ -53,7 +51,7 @@ func (s *Steward) ReachMinLevel(ctx context.Context) error {
 func (s *Steward) proposeMinLevel(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, minLevelPeerTimeouts*s.cfg.Silence)
 	defer cancel()
-	// The checks need the latest revocations and resumptions.
+	// The checks need the latest revocations.
 	if err := s.cfg.Meta.CatchUp(ctx); err != nil {
 		return err
 	}
@@ -62,11 +60,12 @@ func (s *Steward) proposeMinLevel(ctx context.Context) error {
 		if obstacle, isBlocked := s.membersObstacle(v); isBlocked {
 			return nil, conflictError("%s", obstacle.Why)
 		}
-		return catalog.RaiseLevel{To: level.MinServing}, s.checkResumedAreKnown(ctx, v)
+		return catalog.RaiseLevel{To: level.MinServing}, nil
 	})
 }
 
-// MinLevelObstacle returns what a node below the floor waits for. It asks no other node.
+// MinLevelObstacle returns what a node below the minimum serving level waits for. It asks no other
+// node.
 func (s *Steward) MinLevelObstacle() FloorObstacle {
 	if obstacle, isBlocked := s.membersObstacle(s.cfg.Meta.View()); isBlocked {
 		return obstacle
@@ -80,10 +79,10 @@ func (s *Steward) MinLevelObstacle() FloorObstacle {
 
 const keepRunning = "keep all nodes running, and see in `flotilla status` whether group 0 has a leader"
 
-// membersObstacle reports whether some members keep the cluster below the floor. As for
-// FinalizeUpgrade, a node that is down does so even if it last ran a version that is new enough,
-// because an operator may be downgrading it. One that runs an older version is refused by the
-// transport, and so counts as down.
+// membersObstacle reports whether some members keep the cluster below the minimum serving level. As
+// for FinalizeUpgrade, a node that is down does so even if it last ran a version that is new
+// enough, because an operator may be downgrading it. One that runs an older version is refused by
+// the transport, and so counts as down.
 func (s *Steward) membersObstacle(v *catalog.View) (_ FloorObstacle, isBlocked bool) {
 	u := s.upgradeStatus(v)
 	var down, unregistered []wire.NodeID
@@ -118,24 +117,8 @@ func (s *Steward) membersObstacle(v *catalog.View) (_ FloorObstacle, isBlocked b
 	return FloorObstacle{}, false
 }
 
-// checkResumedAreKnown guards the rise to level 9. Below it, a keyspace that is set aside is
-// resumed where it is, and the rise makes it live. It then takes the writes of any node, so none
-// may still take it for the owner of its former name.
-func (s *Steward) checkResumedAreKnown(ctx context.Context, v *catalog.View) error {
-	for g := range v.Live() {
-		if g.Stage() != stage.Resumed {
-			continue
-		}
-		if silent := s.unconfirmed(ctx, v); len(silent) > 0 {
-			return conflictError("node %d has not confirmed that it knows of keyspace %s", silent[0], g.Name)
-		}
-		break
-	}
-	return nil
-}
-
-// CheckMayAct returns an error if this node must not act for the cluster: it is below the floor, or
-// knows that its catalog is out of date.
+// CheckMayAct returns an error if this node must not act for the cluster: it is below the minimum
+// serving level, or knows that its catalog is out of date.
 func (a *Admin) CheckMayAct(ctx context.Context) error {
 	if err := a.CheckMinLevel(ctx); err != nil {
 		return err
@@ -143,7 +126,8 @@ func (a *Admin) CheckMayAct(ctx context.Context) error {
 	return a.s.cfg.Administrable()
 }
 
-// CheckMinLevel returns an error if the cluster is below the floor, and does not reach it at once.
+// CheckMinLevel returns an error if the cluster is below the minimum serving level, and does not
+// reach it at once.
 func (a *Admin) CheckMinLevel(ctx context.Context) error {
 	if !a.s.belowMinLevel() {
 		return nil

@@ -23,8 +23,7 @@ const (
 	kindAdmit   = 1
 	kindCertify = 2
 	kindReplace = 3
-	// kindAdmitWithKeyspaces is kindAdmit from a node whose program can host keyspaces. A joiner of
-	// version 0.9 uses it only after a member has refused kindAdmit with errNeedsKeyspaces.
+	// kindAdmitWithKeyspaces is kindAdmit from a node whose program can host keyspaces.
 	kindAdmitWithKeyspaces = 4
 )
 

@@ -15,8 +15,8 @@ import (
 )
 
 // This file decides who may have a name that no keyspace has (catalog/DESIGN.md#reserved-names).
-// Every way of giving a name goes through admitName. From upgrade level 10 on, group 0 checks the
-// reservation again when it applies the command.
+// Every way of giving a name goes through admitName. Group 0 checks the reservation again when it
+// applies the command.
 
 // ErrNameReserved means that a name is free, but that a new tenant gets it only after
 // Admin.ReuseKeyspaceName. It is the Cause of a wire.Error with CodeUnsafe.
@@ -75,8 +75,6 @@ func (a *Admin) Reuse(ctx context.Context, name string, o protocol.ReuseOptions)
 func (a *Admin) lift(ctx context.Context, v *catalog.View, name string, o protocol.ReuseOptions) error {
 	change := catalog.ReuseName{Name: name, Remember: true}
 	switch {
-	case v.Level() < level.Version10:
-		return a.proposePlanned(ctx, func(v *catalog.View) []catalog.Change { return certauth.Lift(v, name) })
 	case v.Level() >= level.Version11:
 		change.Keeps, change.At = o.KeepCertificates, time.Now().UnixMilli()
 	case o.KeepCertificates:
@@ -104,7 +102,7 @@ func (a *Admin) CheckName(name string, p catalog.Provenance) error {
 
 // admitName returns an error unless a keyspace of this provenance may get name, which is free in v.
 func (a *Admin) admitName(v *catalog.View, name string, p catalog.Provenance) error {
-	r := certauth.ReservationOf(v, name)
+	r := v.Reservation(name)
 	if !v.Admits(r, a.s.withPolicyOfNames(p)) {
 		return nameReserved(name)
 	}
@@ -127,21 +125,21 @@ func (a *Admin) admitName(v *catalog.View, name string, p catalog.Provenance) er
 	return nil
 }
 
-// admitNameAgain repeats the check of the reservation just before name is given. It returns the
-// tenant id that the keyspace keeps, or 0 if it gets a new one, and notes for the operator.
-func (a *Admin) admitNameAgain(ctx context.Context, name string, p catalog.Provenance) (returning uint64, notes []string, err error) {
+// admitNameAgain repeats the check of the reservation just before name is given. It returns
+// notes for the operator.
+func (a *Admin) admitNameAgain(ctx context.Context, name string, p catalog.Provenance) (notes []string, _ error) {
 	v := a.s.cfg.Meta.View()
 	if _, isTaken := v.NameOwner(name); isTaken {
-		return 0, nil, nil
+		return nil, nil
 	}
-	r := certauth.ReservationOf(v, name)
+	r := v.Reservation(name)
 	if !v.Admits(r, a.s.withPolicyOfNames(p)) {
-		return 0, nil, nameReserved(name)
+		return nil, nameReserved(name)
 	}
 	if r.State == catalog.NameLifted || certauth.WasLifted(v, name) {
-		notes, err = a.keepNextTenantOut(ctx, v, name, p)
+		return a.keepNextTenantOut(ctx, v, name, p)
 	}
-	return v.ReturningTenant(r, p), notes, err
+	return nil, nil
 }
 
 // keepNextTenantOut revokes a lifted name again if its last tenant's data returns under it. The
@@ -173,15 +171,6 @@ func (s *Steward) withPolicyOfNames(p catalog.Provenance) catalog.Provenance {
 		p.OtherTenant = true
 	}
 	return p
-}
-
-// provenanceToPropose returns p for the command that gives a name. Below upgrade level 10 no
-// command may have one, and only admitName protects a name.
-func (s *Steward) provenanceToPropose(p catalog.Provenance) catalog.Provenance {
-	if s.cfg.Meta.View().Level() < level.Version10 {
-		return catalog.Provenance{}
-	}
-	return s.withPolicyOfNames(p)
 }
 
 // hostOfKeyspace returns a host name of the cluster that selects the keyspace of this name, or ""

@@ -9,7 +9,6 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/tenant/certauth"
-	"flotilla/internal/format/level"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
@@ -45,7 +44,7 @@ func (a *Admin) RevokeName(ctx context.Context, r catalog.Revocation) error {
 	v := a.s.cfg.Meta.View()
 	_, isLive := v.Keyspace(r.Name)
 	r = r.Final()
-	if v.Level() >= level.Version10 && (!isLive || !v.HadTenant(r.Name)) {
+	if !isLive || !v.HadTenant(r.Name) {
 		r.Note = catalog.UndoableNote // The catalog clears it unless this is the name's first.
 	}
 	return a.revokeUpToNow(ctx, r)

@@ -9,7 +9,6 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
-	"flotilla/internal/format/level"
 	"flotilla/internal/format/stage"
 	"flotilla/raft/wire"
 )
@@ -54,11 +53,10 @@ func (a *Admin) SetTenant(ctx context.Context, id wire.GroupID, tenant uint64) e
 	})
 }
 
-// SetLineage stores the lineage of the follower id, which is that of its source. It does nothing
-// below upgrade level 10.
+// SetLineage stores the lineage of the follower id, which is that of its source.
 func (a *Admin) SetLineage(ctx context.Context, id wire.GroupID, lineage uint64) error {
 	v := a.s.cfg.Meta.View()
-	if g, _ := v.FindGroup(id); v.Level() < level.Version10 || g.Lineage == lineage {
+	if g, _ := v.FindGroup(id); g.Lineage == lineage {
 		return nil
 	}
 	return a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) {
@@ -97,7 +95,7 @@ type Swap struct {
 // Swap moves a name to a successor, and renames the old keyspace, in one command. It returns that
 // keyspace's new name, and notes for the operator.
 func (a *Admin) Swap(ctx context.Context, q Swap) (oldName string, notes []string, err error) {
-	_, notes, err = a.admitNameAgain(ctx, q.Name, q.Provenance)
+	notes, err = a.admitNameAgain(ctx, q.Name, q.Provenance)
 	if err != nil {
 		return "", nil, err
 	}
@@ -164,7 +162,7 @@ func (s *Steward) newSwap(ctx context.Context, r Swap) catalog.Swap {
 		Until:   s.replacedUntil(ctx),
 		At:      time.Now().UnixMilli(),
 
-		Provenance: s.provenanceToPropose(r.Provenance),
+		Provenance: s.withPolicyOfNames(r.Provenance),
 	}
 	if r.Resumes {
 		// The name of the old keyspace may have the suffix of a deletion already.

@@ -1,12 +1,10 @@
 package steward
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/tenant/settings"
@@ -17,7 +15,7 @@ import (
 func TestJoinerOlderThanMinLevelIsRefusedAtAnyLevel(t *testing.T) {
 	s, m := atLevel2(t)
 	m.view.Topology.Nodes = append(m.view.Topology.Nodes, catalog.Node{ID: 2, Addr: "a:2", Generation: 5, State: catalog.NodeActive})
-	for _, version := range []string{"0.2", "0.8+l8+c5"} {
+	for _, version := range []string{"0.2", "0.8+l8+c5", "0.9+l9+c5"} {
 		old := admitRequest{Node: 2, Generation: 6, Addr: "a:2", Version: version}
 		for _, request := range [][]byte{old.append(nil), (*replaceRequest)(&old).append(nil)} {
 			_, err := s.HandleJoin(t.Context(), 2, request)
@@ -41,25 +39,6 @@ func atLevel2(t *testing.T) (*Steward, *fakeMeta) {
 	}}
 	s.cfg.TopLevel = func(catalog.Node) catalog.Level { return level.Top }
 	return s, m
-}
-
-// The rise makes a resumed keyspace live, so every node must know that it has lost its first name.
-func TestMinLevelWaitsUntilAllNodesKnowOfAResumedKeyspace(t *testing.T) {
-	s, m := atLevel2(t)
-	m.view.Upgraded, m.view.Finalized = true, level.Version08
-	g := &m.view.Groups[1]
-	g.Name, g.FormerName, g.Until = "a-replaced-1", "a", catalog.Forever
-	silent := []wire.NodeID{2}
-	s.cfg.Unconfirmed = func(context.Context, *catalog.View) []wire.NodeID { return silent }
-	s.cfg.Silence = time.Minute
-	if err := s.proposeMinLevel(t.Context()); !strings.Contains(fmt.Sprint(err), "node 2 has not") || m.count() != 0 {
-		t.Fatalf("%d proposals, %v", m.count(), err)
-	}
-
-	silent = nil
-	if err := s.proposeMinLevel(t.Context()); err != nil || m.View().Level() != level.MinServing {
-		t.Errorf("the level is %d: %v", m.View().Level(), err)
-	}
 }
 
 func TestNewSettingWaitsForTheOperator(t *testing.T) {
@@ -91,7 +70,7 @@ func TestRiseThatWouldNotTakeEffectStaysOutOfTheLog(t *testing.T) {
 		State:      catalog.NodeActive,
 	})
 	lateBootstrap := catalog.RaiseLevel{To: level.Top, Founders: []wire.NodeID{1}}
-	for _, c := range []catalog.Change{lateBootstrap, catalog.RaiseLevel{To: level.Top}, catalog.Upgrade{}} {
+	for _, c := range []catalog.Change{lateBootstrap, catalog.RaiseLevel{To: level.Top}} {
 		if err := s.Vet(c.Append(nil)); wire.CodeOf(err) != wire.CodeNotApplied {
 			t.Errorf("%#v: %v", c, err)
 		}

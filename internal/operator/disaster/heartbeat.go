@@ -3,11 +3,9 @@ package disaster
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
-	"flotilla/client"
 	"flotilla/internal/admin/heartbeat"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/util/syncutil"
@@ -80,11 +78,7 @@ func (r *run) checkHeartbeat(ctx context.Context) error {
 // showHeartbeat has a survivor read the heartbeat.
 func (r *run) showHeartbeat(ctx context.Context) (ops.Heartbeat, error) {
 	reply, err := call(ctx, r, ops.ShowHeartbeat, r.location)
-	switch {
-	case errors.Is(err, client.ErrUsage):
-		// The survivors run a version before 0.10, which knows no heartbeat.
-		return ops.Heartbeat{}, nil
-	case err == nil && reply.Error != "":
+	if err == nil && reply.Error != "" {
 		return ops.Heartbeat{}, fmt.Errorf("%w: %s", ErrBackupUnreadable, reply.Error)
 	}
 	return reply, err

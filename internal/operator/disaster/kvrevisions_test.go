@@ -3,9 +3,7 @@
 package disaster_test
 
 import (
-	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -13,7 +11,6 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/format/level"
 	"flotilla/internal/operator/disaster"
 	"flotilla/internal/testutil/testenv"
 )
@@ -70,22 +67,5 @@ func TestEmptiedKVRepeatsNoRevision(t *testing.T) {
 		// A keyspace may be lost with those nodes too, which is an error.
 		r, _ := disaster.Recover(s.ctx, s.Client(), q)
 		expectNoRepetition(t, s.Client(), r, ops.FromEmpty, lost.Revision)
-	})
-}
-
-// A replica of version 0.9 would be taken out of service by the command that raises the revision.
-func TestKVIsNotRaisedBelowLevel10(t *testing.T) {
-	onSite(t, 3, level.Version09, func(t *testing.T, s *site) {
-		s.until("level 9", func(ctx context.Context) error {
-			_, err := s.Node(1).Host.Group(0).Propose(ctx, catalog.RaiseLevel{To: level.Version09}.Append(nil))
-			if reached := s.Node(1).Host.View().Level(); err == nil && reached != level.Version09 {
-				err = fmt.Errorf("the cluster is at level %d", reached)
-			}
-			return err
-		})
-		s.recover(s.lose(2, 3))
-		if r, err := s.Client().Put(s.ctx, []byte("k"), nil); err != nil || r.Revision != 1 {
-			t.Errorf("the first write has %+v, %v", r, err)
-		}
 	})
 }

@@ -16,6 +16,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
+	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
@@ -259,7 +260,7 @@ func TestRevertedMajorityIsToldTheWayOut(t *testing.T) {
 		reports, err := client.Reports(s.ctx, s.NativeConfig(2, pki.AllRights()))
 		testenv.Must(t, err)
 		testenv.Must(t, reports[0].Err)
-		st := survey.Merge(reports[0].Status, nil, nil)
+		st := survey.Merge(new(catalog.View), reports[0].Status, nil, nil)
 		if slices.ContainsFunc(st.Findings, func(f protocol.Finding) bool { return strings.Contains(f.Next, "--gone") }) {
 			t.Errorf("a reverted node advises giving up the good one: %+v", st.Findings)
 		}

@@ -10,6 +10,7 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
 	"flotilla/internal/util/syncutil"
+	"flotilla/raft/wire"
 )
 
 // A cluster may lose nodes while it is below level.MinServing. Only the plan and the recovery of
@@ -20,23 +21,32 @@ import (
 // minLevelPoll is the pause between two looks at the cluster's level.
 const minLevelPoll = 200 * time.Millisecond
 
-// risesByItself reports whether some node runs a version that raises the cluster to the floor. It
-// would also let a finalization go beyond the floor, which is for the operator to decide.
+// risesByItself reports whether some node runs a version that raises the cluster to the minimum
+// serving level. It would also let a finalization go beyond the minimum serving level, which is for
+// the operator to decide.
 func risesByItself(u ops.Upgrade) bool { return u.Top > level.MinServing }
 
-// planMinLevel sets r.mustReachMinLevel. The rest of the plan must be made.
-func (r *run) planMinLevel(ctx context.Context) error {
+// readUpgrade returns the state of the upgrade. It refuses survivors that cannot reach
+// level.MinServing.
+func (r *run) readUpgrade(ctx context.Context) (ops.Upgrade, error) {
 	u, err := call(ctx, r, ops.ShowUpgrade, ops.None{})
-	if err != nil {
-		return err
+	if err == nil && u.Top < level.MinServing {
+		err = &wire.Error{Code: wire.CodeUnsafe, Detail: fmt.Sprintf(
+			"the survivors run a flotilla older than %s: use the command of their version, "+
+				"or stop them all and start this version on each", level.MinServing.Release())}
 	}
-	r.mustReachMinLevel = u.Level < level.MinServing && (risesByItself(u) || r.changesMoreThanGroup0())
-	r.Finalizes = r.Finalizes || r.mustReachMinLevel
-	return nil
+	return u, err
 }
 
-// reachMinLevel takes the cluster to the floor. Group 0 must be back. A failure is only noted: the
-// nodes refuse what they cannot do at their level, and a repetition of the command does the rest.
+// planMinLevel sets r.mustReachMinLevel. The rest of the plan must be made.
+func (r *run) planMinLevel(u ops.Upgrade) {
+	r.mustReachMinLevel = u.Level < level.MinServing && (risesByItself(u) || r.changesMoreThanGroup0())
+	r.Finalizes = r.Finalizes || r.mustReachMinLevel
+}
+
+// reachMinLevel takes the cluster to the minimum serving level. Group 0 must be back. A failure is
+// only noted: the nodes refuse what they cannot do at their level, and a repetition of the command
+// does the rest.
 func (r *run) reachMinLevel(ctx context.Context) {
 	err := r.awaitMinLevel(ctx)
 	if err == nil && r.KeptQuorum && len(r.lostRequest.Nodes) > 0 {
@@ -49,8 +59,8 @@ func (r *run) reachMinLevel(ctx context.Context) {
 	}
 }
 
-// awaitMinLevel returns once the cluster is at the floor, or with the last obstacle after the
-// timeout. Obstacles pass, since the survivors can register their versions only now.
+// awaitMinLevel returns once the cluster is at the minimum serving level, or with the last obstacle
+// after the timeout. Obstacles pass, since the survivors can register their versions only now.
 func (r *run) awaitMinLevel(ctx context.Context) error {
 	ctx, cancel := r.withRequestTimeout(ctx)
 	defer cancel()

@@ -24,15 +24,17 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-// The tests run at two levels below the floor. A cluster whose founders lack the top level stays at
-// bornAt, and lastBelow is that of a cluster whose upgrade to the last release is not finalized.
+// The tests run at two levels below the minimum serving level. A cluster whose founders lack the
+// top level stays at bornAt, and lastBelow is that of a cluster whose upgrade to the last release
+// is not finalized.
 const (
 	bornAt    level.Level = 2
 	lastBelow             = level.MinServing - 1
 )
 
-// oldFounders is siteTB for three nodes below the floor, where this version makes no keyspace. Once
-// they are open, it makes the keyspaces default and shop with the command of an older version.
+// oldFounders is siteTB for three nodes below the minimum serving level, where this version makes
+// no keyspace. Once they are open, it makes the keyspaces default and shop with the command of an
+// older version.
 type oldFounders struct {
 	siteTB
 	probes  []*probe.Node
@@ -117,7 +119,8 @@ func TestALostQuorumIsRecoveredBelowMinLevel(t *testing.T) {
 	}
 }
 
-// The nodes alone see to the floor and to the list, as they must for the last release's command.
+// The nodes alone see to the minimum serving level and to the list, as they must for the last
+// release's command.
 func TestALostMemberIsListedAsGoneBelowMinLevel(t *testing.T) {
 	belowMinLevel(t, bornAt, func(t *testing.T, s *site) {
 		s.lose(3)
@@ -192,8 +195,8 @@ func TestLostDisksBelowMinLevel(t *testing.T) {
 	}
 }
 
-// unfinalized answers for the upgrade as nodes below the floor do whose highest level is top. They
-// reach the floor after three requests, or by a finalization.
+// unfinalized answers for the upgrade as nodes below the minimum serving level do whose highest
+// level is top. They reach the minimum serving level after three requests, or by a finalization.
 type unfinalized struct {
 	disaster.Cluster
 	top                  level.Level
@@ -238,4 +241,15 @@ func TestOnlyTheUpgradeToTheLastReleaseIsFinalized(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestSurvivorsOlderThanTheLastReleaseAreRefused(t *testing.T) {
+	onSite(t, 3, 0, func(t *testing.T, s *site) {
+		q := s.lose(3)
+		q.Intercept = func(admin *client.Client) disaster.Cluster { return &unfinalized{Cluster: admin, top: lastBelow} }
+		_, err := disaster.Recover(s.ctx, s.Client(), q)
+		if !strings.Contains(fmt.Sprint(err), "older than 0.10") || len(s.Node(1).Host.View().Members()) != 3 {
+			t.Errorf("the members are %v, after: %v", s.Node(1).Host.View().Members(), err)
+		}
+	})
 }

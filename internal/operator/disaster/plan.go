@@ -46,10 +46,15 @@ func (r *run) plan(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	upgrade, err := r.readUpgrade(ctx)
+	if err != nil {
+		return err
+	}
 	if err := r.planGroups(ctx); err != nil {
 		return err
 	}
-	return r.planMinLevel(ctx)
+	r.planMinLevel(upgrade)
+	return nil
 }
 
 // planGroups asks a node for all pages of the plan for the data groups, and sets r.Groups. It then

@@ -159,8 +159,8 @@ func (r *run) noteFailure(text string) {
 	}
 }
 
-// carryOut executes the plan: it recovers group 0, reaches the floor if necessary, repeats the
-// restrictions that only the backup has, and then recovers the other groups.
+// carryOut executes the plan: it recovers group 0, reaches the minimum serving level if necessary,
+// repeats the restrictions that only the backup has, and then recovers the other groups.
 func (r *run) carryOut(ctx context.Context) error {
 	if !r.Done || r.mustReachMinLevel {
 		if err := r.recoverCatalog(ctx); err != nil {
@@ -194,11 +194,11 @@ func (r *run) carryOut(ctx context.Context) error {
 	return err
 }
 
-// recoverCatalog recovers group 0, and takes the cluster to the floor. It then plans the data
-// groups again, because the first plan may be outdated for three reasons. Group 0 has only now
-// applied the end of its log. The rise converts the keyspaces that have lost their name. And until
-// now, a lost node that was still running could add to the backup, which the survivors ignore from
-// here on.
+// recoverCatalog recovers group 0, and takes the cluster to the minimum serving level. It then
+// plans the data groups again, because the first plan may be outdated for three reasons. Group 0
+// has only now applied the end of its log. The rise converts the keyspaces that have lost their
+// name. And until now, a lost node that was still running could add to the backup, which the
+// survivors ignore from here on.
 func (r *run) recoverCatalog(ctx context.Context) error {
 	if !r.Done {
 		if err := r.removeLost(ctx); err != nil {

@@ -308,11 +308,11 @@ func TestOnlyTheValueFinalizesAnUpgrade(t *testing.T) {
 			t.Errorf("with upgradeLevel %d, the cluster is at level %d", value, w.nodes.level)
 		}
 	}
-	// The job may run before the first new pod has raised the cluster to the floor.
+	// The job may run before the first new pod has raised the cluster to the minimum serving level.
 	w.nodes.level, w.UpgradeLevel = level.MinServing-1, level.MinServing
 	w.must(w.Finish(t.Context()))
 	if w.nodes.level > level.MinServing {
-		t.Errorf("with the floor as upgradeLevel, the cluster is at level %d", w.nodes.level)
+		t.Errorf("with the minimum serving level as upgradeLevel, the cluster is at level %d", w.nodes.level)
 	}
 	w.UpgradeLevel = level.Top + 1
 	w.refuses(w.Finish(t.Context()), "this image can raise it to")

@@ -50,7 +50,7 @@ func oldPodsError() error {
 // first new pod takes the cluster there by itself.
 //
 // A finalized upgrade cannot be rolled back, so finalize never goes beyond r.UpgradeLevel. For
-// example, a 9 that is left in the chart's values must not finalize a later upgrade to level 10.
+// example, an 11 that is left in the chart's values must not finalize a later upgrade to level 12.
 // But FinalizeUpgrade takes no level, and always goes to the highest that the nodes know, u.Top. So
 // finalize calls it only if r.UpgradeLevel, u.Top and this program's level.Top are all equal.
 func (r *Release) finalize(ctx context.Context, pods int) error {

@@ -3,11 +3,13 @@ package keyspacerestore
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/status/selection"
+	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
 
@@ -48,23 +50,29 @@ func (a *applier) findOwner(ctx context.Context) (owner wire.GroupID, _ error) {
 	return owner, err
 }
 
-// completeOptions adds to o what was confirmed, the provenance, the choice of users and the policy.
-func (a *applier) completeOptions(ctx context.Context, o *client.RestoreOptions) error {
-	if o.Recover && a.isTaken {
-		return nil
-	}
-	var upgrade ops.Upgrade
-	err := a.call(ctx, func(ctx context.Context) (err error) {
-		upgrade, err = ops.ShowUpgrade.Call(ctx, a.cluster, ops.None{})
-		return err
+// readLevel sets a.level. It refuses a cluster that nodes of an earlier release keep below
+// level.MinServing, because that cannot record whose the saved state is.
+func (a *applier) readLevel(ctx context.Context) error {
+	return a.call(ctx, func(ctx context.Context) error {
+		upgrade, err := ops.ShowUpgrade.Call(ctx, a.cluster, ops.None{})
+		a.level = upgrade.Level
+		if err != nil || a.level >= level.MinServing {
+			return err
+		}
+		return &wire.Error{Code: wire.CodeUnsafe, Detail: fmt.Sprintf(
+			"the cluster is at upgrade level %d, and this command needs level %d: "+
+				"use the command of the nodes' version, or upgrade the nodes first", a.level, level.MinServing)}
 	})
-	if err != nil {
-		return err
+}
+
+// completeOptions adds to o what was confirmed, the provenance, the choice of users and the policy.
+func (a *applier) completeOptions(ctx context.Context, o *client.RestoreOptions) {
+	if o.Recover && a.isTaken {
+		return
 	}
-	a.level = upgrade.Level
-	a.addProvenance(o)
+	o.Provenance = &a.provenance
 	if !o.Replace {
-		return nil
+		return
 	}
 
 	if !o.Recover { // The plan of a recovery says what it expects.
@@ -74,7 +82,6 @@ func (a *applier) completeOptions(ctx context.Context, o *client.RestoreOptions)
 	if !a.isTaken {
 		o.Policy = a.policyForSwap(ctx)
 	}
-	return nil
 }
 
 // policyForSwap returns the part of the saved policy that comes together with the name, or nil. It

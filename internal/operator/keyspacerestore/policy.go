@@ -84,10 +84,8 @@ type applier struct {
 	// group, except in a recovery.
 	isTaken bool
 	owner   wire.GroupID
-	// provenance says whose the saved state is. hasCheckedName says that a node has admitted it to
-	// the free name, and hasRevokedName that the restore has repeated a revocation of that name.
-	provenance                     catalog.Provenance
-	hasCheckedName, hasRevokedName bool
+	// provenance says whose the saved state is.
+	provenance catalog.Provenance
 	// level is the cluster's upgrade level.
 	level level.Level
 	// withName has an element for each change of access that is to come together with the name, by
@@ -138,7 +136,6 @@ func (a *applier) repeatRevocations(ctx context.Context) error {
 		if err != nil {
 			return &RevokeError{r, err}
 		}
-		a.hasRevokedName = a.hasRevokedName || r.Kind == catalog.RevokedKeyspace
 	}
 
 	var revokedAt uint64

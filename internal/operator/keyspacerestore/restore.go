@@ -27,9 +27,9 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/preflight"
 	"flotilla/internal/admin/carry"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/preflight"
 	"flotilla/internal/admin/status/selection"
 	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/format/property"
@@ -117,9 +117,7 @@ func Keyspace(ctx context.Context, c Cluster, q Request) (r Result, err error) {
 	err = a.prepare(ctx, &q)
 	if err == nil {
 		a.recordAllMissing(ctx)
-		err = a.completeOptions(ctx, &q.Options)
-	}
-	if err == nil {
+		a.completeOptions(ctx, &q.Options)
 		r.Imported, err = a.send(ctx, q.Data(), q.Options)
 	}
 	if err == nil {
@@ -156,12 +154,19 @@ func (a *applier) prepare(ctx context.Context, q *Request) error {
 	if q.Options.Replace {
 		if err := a.lookUp(ctx, q.Options); err != nil {
 			return err
-		} else if a.isTaken {
-			return a.confirmReplacement(ctx, q)
 		}
 	}
-	if err := a.checkFreeName(ctx, q); err != nil {
+	if !a.isTaken {
+		if err := a.checkFreeName(ctx, q); err != nil {
+			return err
+		}
+	}
+	// The requests above have waited for a cluster that was about to raise its level.
+	if err := a.readLevel(ctx); err != nil {
 		return err
+	}
+	if a.isTaken {
+		return a.confirmReplacement(ctx, q)
 	}
 	if err := a.checkLastUsers(ctx, q); err != nil {
 		return err

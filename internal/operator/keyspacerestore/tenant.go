@@ -97,56 +97,30 @@ func (a *applier) checkFreeName(ctx context.Context, q *Request) error {
 		_, err := ops.CheckName.Call(ctx, a.cluster, ops.NameRequest{Keyspace: a.name, Provenance: a.provenance})
 		return err
 	})
-	a.hasCheckedName = err == nil
-	switch {
-	case errors.Is(err, client.ErrUsage):
-		// The nodes run version 0.9, and reserve no names.
-		return nil
-	case wire.CodeOf(err) == wire.CodeUnsafe:
+	if wire.CodeOf(err) == wire.CodeUnsafe {
 		return &OtherTenantError{Name: a.name, IsFree: true, Unread: unread}
 	}
 	return err
 }
 
-// addProvenance adds the provenance to o, if the cluster at its upgrade level has a use for it.
-func (a *applier) addProvenance(o *client.RestoreOptions) {
-	isUpgrading := a.level < level.Version10
-	if isUpgrading && !a.hasCheckedName && !a.provenance.OtherTenant {
-		return
-	}
-	o.Provenance = &a.provenance
-	// Below upgrade level 10 the revocation of a name counts as its reservation. The name has been
-	// checked, and must not be refused for the revocation that this restore has repeated.
-	if isUpgrading && a.hasRevokedName {
-		o.Provenance.OtherTenant = true
-	}
-}
-
 // send sends the data. During a rolling upgrade it may reach only nodes that cannot read the choice
-// of users, or not even a provenance, which they do not need. Those refuse the request before they
-// ask for any data.
+// of users. Those refuse the request before they ask for any data.
 func (a *applier) send(ctx context.Context, data io.Reader, o client.RestoreOptions) (client.Imported, error) {
 	counted := &byteio.CountingWriter{To: io.Discard}
 	imported, err := a.cluster.RestoreKeyspace(ctx, a.name, io.TeeReader(data, counted), o)
-	if !errors.Is(err, client.ErrUsage) || counted.N > 0 {
+	mayBeTooNew := (o.LiveUsers || o.SavedUsers) && a.level < level.Version11
+	if !errors.Is(err, client.ErrUsage) || counted.N > 0 || !mayBeTooNew {
 		return imported, err
 	}
 
-	switch {
-	case (o.LiveUsers || o.SavedUsers) && a.level < level.Version11:
-		if o.LiveUsers {
-			refusal := err
-			data, err = a.checkNoUsers(ctx, data)
-			if err != nil {
-				return imported, fmt.Errorf("%w (%v)", err, refusal)
-			}
+	if o.LiveUsers {
+		refusal := err
+		data, err = a.checkNoUsers(ctx, data)
+		if err != nil {
+			return imported, fmt.Errorf("%w (%v)", err, refusal)
 		}
-		o.LiveUsers, o.SavedUsers = false, false
-	case o.Provenance != nil && a.level < level.Version10:
-		o.Provenance = nil
-	default:
-		return imported, err
 	}
+	o.LiveUsers, o.SavedUsers = false, false
 	return a.send(ctx, data, o)
 }
 

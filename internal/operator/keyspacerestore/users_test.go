@@ -12,6 +12,7 @@ import (
 	"flotilla/internal/format/level"
 	"flotilla/internal/format/state"
 	"flotilla/internal/testutil/testenv"
+	"flotilla/raft/wire"
 	"flotilla/server/backup"
 )
 
@@ -117,5 +118,24 @@ func TestOtherTenantImpliesTheSavedUsersAlsoForTheLiveGroup(t *testing.T) {
 	_, err := Keyspace(t.Context(), f, q)
 	if err != nil || f.options.LiveUsers || !f.options.Provenance.OtherTenant {
 		t.Errorf("%+v: %v", f.options, err)
+	}
+}
+
+// unfinalizedNodes is a cluster of version 0.10 that has kept the level of 0.9.
+type unfinalizedNodes struct{ oldNodes }
+
+func (c *unfinalizedNodes) Command(ctx context.Context, name string, request []byte) ([]byte, error) {
+	if name == ops.ShowUpgrade.Name {
+		return ops.ShowUpgrade.EncodeReply(ops.Upgrade{Level: level.MinServing - 1})
+	}
+	return c.oldNodes.Command(ctx, name, request)
+}
+
+func TestNothingIsRestoredBelowMinLevel(t *testing.T) {
+	cluster := &unfinalizedNodes{oldNodes{fake: &fake{}}}
+	q := cluster.request()
+	q.Confirm = func(bool) error { return errors.New("the operator was asked") }
+	if _, err := Keyspace(t.Context(), cluster, q); wire.CodeOf(err) != wire.CodeUnsafe || cluster.received != nil {
+		t.Errorf("the nodes have received %q: %v", cluster.received, err)
 	}
 }

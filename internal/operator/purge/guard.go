@@ -147,9 +147,6 @@ func (p *Plan) checkNoOtherWriter(ctx context.Context) error {
 		if p.cluster.Client != nil {
 			heartbeat, err = ops.ShowHeartbeat.Call(ctx, p.cluster, ops.BackupLocation{})
 		}
-		if errors.Is(err, client.ErrUsage) {
-			return true, nil // A node of 0.9 knows no heartbeat.
-		}
 		return heartbeat.IsOwn, err
 	}
 	if own, err := isOwn(); own || err != nil {

@@ -3,11 +3,9 @@ package purge
 import (
 	"cmp"
 	"context"
-	"errors"
 	"maps"
 	"slices"
 
-	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/util/textutil"
 	"flotilla/raft/wire"
@@ -99,10 +97,6 @@ func (s *search) readOrigins(ctx context.Context) (ops.Origins, error) {
 		return saved, err
 	}
 	live, err := ops.AllOrigins(ctx, s.cluster, false)
-	if errors.Is(err, client.ErrUsage) {
-		saved.Recorded = false // A node without this operation keeps the level below 10.
-		return saved, nil
-	}
 	return withLive(saved, live), err
 }
 

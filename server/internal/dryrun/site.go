@@ -110,5 +110,6 @@ func Site(ctx context.Context, host *flotilla.Host, port ops.Port, known []byte)
 // the setting infers the default from the source's level.
 func isLeftOutOfSite(shown ops.Setting) bool {
 	s := settings.Keyspace.Find(shown.Name)
-	return s.Level() >= level.Version09 && shown.Value == s.Default()
+	firstLeftOut, _ := level.OfSetting("write-rate")
+	return s.Level() >= firstLeftOut && shown.Value == s.Default()
 }

@@ -42,7 +42,7 @@ type KeyspaceWrites struct {
 }
 
 // WritesService asks a node for its Writes to the given keyspaces, or to all if none is given.
-// Package server/keyspaces serves it. Versions before 0.9 lack it.
+// Package server/keyspaces serves it.
 var WritesService = peerrpc.NewService(
 	"keyspace.writes", peerrpc.Record[[]wire.GroupID](&codec), peerrpc.Record[Writes](&codec),
 )

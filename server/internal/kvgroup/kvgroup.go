@@ -29,7 +29,7 @@ func Begin(ctx context.Context, h *flotilla.Host, id wire.GroupID) error {
 			return context.Cause(ctx) // The query may have failed only because ctx has ended.
 		}
 		if err == nil {
-			_, err = g.Propose(ctx, recovery.FirstOfKV(h.View().Level(), time.Now()))
+			_, err = g.Propose(ctx, recovery.FirstOfKV(time.Now()))
 		}
 		// A command that is applied twice does no harm.
 		if !wire.IsTransient(err) && wire.CodeOf(err) != wire.CodeUnknownOutcome {

@@ -29,8 +29,7 @@ const LinkHeader = "flotilla-link"
 const FollowerHeader = "flotilla-follower"
 
 // ForClients is the value of LinkHeader in a request whose answer the link passes on to its own
-// clients. A fenced keyspace refuses it like a client's, while it answers the link's own reads. A
-// source before version 0.9 answers both.
+// clients. A fenced keyspace refuses it like a client's, while it answers the link's own reads.
 const ForClients = "for-clients"
 
 // session is one attempt of a call to the source. member.cluster holds what is known about the

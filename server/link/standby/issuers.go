@@ -11,7 +11,6 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/status/survey"
-	"flotilla/internal/format/level"
 )
 
 // An issuer is the CA of another flotilla cluster. A keyspace accepts a certificate from one of its
@@ -46,10 +45,7 @@ func (c *comparison) issuersOf(original *side) []catalog.Issuer {
 // worthStoring returns issuers without duplicates, retired CAs and this cluster's own.
 func (c *comparison) worthStoring(issuers []catalog.Issuer) (list []catalog.Issuer) {
 	for _, issuer := range issuers {
-		// Without its times, which need upgrade level 10, an issuer would admit another tenant.
-		canBeStored := !issuer.HasTimes() || c.here.Description.Level >= level.Version10
-		if canBeStored &&
-			!slices.ContainsFunc(c.here.Issuers, issuer.IsSameCA) &&
+		if !slices.ContainsFunc(c.here.Issuers, issuer.IsSameCA) &&
 			!c.isRetired(issuer) &&
 			!slices.ContainsFunc(list, issuer.IsSameCA) &&
 			len(list) < catalog.MaxAuthorities {
@@ -119,7 +115,7 @@ func (c *comparison) renewedIssuers(name string, has []catalog.Issuer) []catalog
 // the old site must not lock out the clients of the new one.
 func (c *comparison) givenUpAt(name string) uint64 {
 	here, there := c.keyspacesHere[name], c.keyspacesThere[name]
-	if !c.revoked[name] || here == nil || here.link.Follows() || c.here.Description.Level < level.Version10 {
+	if !c.revoked[name] || here == nil || here.link.Follows() {
 		return 0
 	}
 	if slices.Contains(c.there.Former, name) {

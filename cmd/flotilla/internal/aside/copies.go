@@ -1,11 +1,9 @@
 package aside
 
 import (
-	"errors"
 	"slices"
 
 	"flotilla/catalog"
-	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/operator/purge"
@@ -19,7 +17,7 @@ const UnrecordedCopies = "a keyspace that was copied or restored from this one m
 // if it cannot know all of them.
 func (p *Places) askForCopies(c connect.Connection) ops.Origins {
 	copies, err := ops.AllOrigins(c.BaseCtx, connect.PerRequest{Connection: c}, true)
-	if err != nil && !errors.Is(err, client.ErrUsage) {
+	if err != nil {
 		p.addGap("the cluster has not said whether a copy still has the data: %s", reasonOf(err))
 	} else if !copies.Recorded {
 		p.addGap(UnrecordedCopies)

@@ -107,7 +107,7 @@ func (all reports) survey() *protocol.Status {
 			others = append(others, all[n.ID])
 		}
 	}
-	return survey.Merge(all[2], others, silent)
+	return survey.Merge(new(catalog.View), all[2], others, silent)
 }
 
 // situations has the beginning of each screen, and the number of its causes.

@@ -122,19 +122,14 @@ groups:
           summary: Group 0 keeps changing its leader. Check the network, or raise the election timeout.
           runbook_url: http://localhost:7480/docs/troubleshooting.md#flotillafrequentelections
       # The time of the scrape counts, because a short certificate may have been renewed since.
-      # The second line is for nodes before version 0.9.
       - alert: FlotillaCertificateEnding
-        expr: >-
-          flotilla_certificate_warning_seconds < timestamp(flotilla_certificate_warning_seconds)
-          or ((flotilla_authority_expiry_seconds or flotilla_certificate_expiry_seconds) - time() < 30 * 86400 unless flotilla_certificate_warning_seconds)
+        expr: flotilla_certificate_warning_seconds < timestamp(flotilla_certificate_warning_seconds)
         labels: {severity: warning}
         annotations:
           summary: The certificate of the node or its CA is overdue for renewal. Renew it.
           runbook_url: http://localhost:7480/docs/troubleshooting.md#certificate_expiring
       - alert: FlotillaCertificateEndingNow
-        expr: >-
-          flotilla_certificate_critical_seconds < timestamp(flotilla_certificate_critical_seconds)
-          or ((flotilla_authority_expiry_seconds or flotilla_certificate_expiry_seconds) - time() < 3 * 86400 unless flotilla_certificate_critical_seconds)
+        expr: flotilla_certificate_critical_seconds < timestamp(flotilla_certificate_critical_seconds)
         labels: {severity: critical}
         annotations:
           summary: Soon the node can no longer connect. Renew its certificate or CA.

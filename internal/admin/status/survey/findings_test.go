@@ -194,7 +194,7 @@ func TestGroupWhoseLogsAreUnreadableIsOutOfService(t *testing.T) {
 	members := wire.Membership{Voters: []wire.NodeID{1, 2, 3}}
 	known := &catalog.View{Groups: []catalog.Group{{ID: 0}, {ID: 1, Members: members}}}
 	others := []*protocol.Status{w[3], w[4], w[5]}
-	f := MergeWithCatalog(known, w[2], others, map[wire.NodeID]error{1: ErrNoAnswer}).Findings[0]
+	f := Merge(known, w[2], others, map[wire.NodeID]error{1: ErrNoAnswer}).Findings[0]
 	if f.Code != "majority_out_of_service" || !strings.HasPrefix(f.Next, "first start their nodes that are down") {
 		t.Errorf("the first finding is %+v", f)
 	}

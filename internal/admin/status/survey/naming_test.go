@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/raft/wire"
 )
@@ -26,7 +27,7 @@ func TestKeyspacesAreNamedInTexts(t *testing.T) {
 }
 
 func TestFindingsAndGroupsOfASurveyNameKeyspaces(t *testing.T) {
-	view := Merge(&protocol.Status{
+	view := Merge(new(catalog.View), &protocol.Status{
 		Node: 1, Verdict: protocol.Healthy, Groups: []protocol.GroupStatus{{ID: 7, Voters: []wire.NodeID{2}}},
 		Keyspaces: []protocol.KeyspaceStatus{{Name: "a", Group: 7}},
 	}, nil, nil)

@@ -4,13 +4,14 @@ import (
 	"strings"
 	"testing"
 
+	"flotilla/catalog"
 	"flotilla/client/protocol"
 )
 
 func TestOneAdviceCoversTheLongestPath(t *testing.T) {
 	w := healthy(1)
 	merge := func() *protocol.Status {
-		return Merge(w[3], []*protocol.Status{w[1], w[2], w[4], w[5]}, nil)
+		return Merge(new(catalog.View), w[3], []*protocol.Status{w[1], w[2], w[4], w[5]}, nil)
 	}
 	w[3].Paths = []protocol.Path{{From: 3, To: 1, RoundTripUS: 900_000}}
 	if found := merge().Findings; len(found) > 0 {

@@ -48,13 +48,10 @@ type merger struct {
 //
 // A report with the verdict "partial" has only some groups. If own is such a one, the view has that
 // verdict too, and neither findings nor a summary.
-func Merge(own *protocol.Status, others []*protocol.Status, failures map[wire.NodeID]error) *protocol.Status {
-	return MergeWithCatalog(&catalog.View{}, own, others, failures)
-}
-
-// MergeWithCatalog is Merge for a caller that has the catalog of the answering node. If that
-// declares the cluster a standby, the findings advise commands that the declaration does not undo.
-func MergeWithCatalog(
+//
+// known is the catalog of the answering node. If it declares the cluster a standby, the findings
+// advise commands that the declaration does not undo.
+func Merge(
 	known *catalog.View,
 	own *protocol.Status,
 	others []*protocol.Status,

@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
+	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/raft/wire"
 )
@@ -78,7 +79,7 @@ func (w testCluster) mergeAt(self wire.NodeID) *protocol.Status {
 			others = append(others, w[n.ID])
 		}
 	}
-	return Merge(w[self], others, silent)
+	return Merge(new(catalog.View), w[self], others, silent)
 }
 
 func TestMerge(t *testing.T) {

@@ -5,8 +5,8 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/preflight"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/preflight"
 	"flotilla/internal/admin/status/findings"
 	"flotilla/internal/admin/status/findings/emit"
 	"flotilla/internal/util/phrase"
@@ -81,8 +81,8 @@ func (m *merger) waitingStep(waiting []wire.NodeID) phrase.Step {
 	if len(flags) > maxFlagBytes {
 		flags = "--gone IDS --lost-disk IDS"
 	}
-	// A cluster that has lost its quorum stays below the floor. If its level has no record of
-	// disks that are given up, group 0 can be recovered only by removing the nodes.
+	// A cluster that has lost its quorum stays below the minimum serving level. If its level has no
+	// record of disks that are given up, group 0 can be recovered only by removing the nodes.
 	if m.catalog.Born && m.catalog.Level().Format("given-up") == 0 &&
 		!quorumWithout(groupIn(m.view, wire.MetadataGroup), m.absent()) {
 		flags = "--gone " + m.goneIDs()

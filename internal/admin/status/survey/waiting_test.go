@@ -64,7 +64,7 @@ func TestEmptyMajorityIsNotRebuilding(t *testing.T) {
 		w[id].Findings = []protocol.Finding{emit.OnNode(id, findings.Rebuilding, phrase.Of("node %d", id), phrase.Step{})}
 	}
 	known := &catalog.View{Groups: []catalog.Group{{ID: 0}, {ID: 1, Lost: []wire.NodeID{2, 3}}}}
-	st := MergeWithCatalog(known, w[1], []*protocol.Status{w[2], w[3], w[4], w[5]}, nil)
+	st := Merge(known, w[1], []*protocol.Status{w[2], w[3], w[4], w[5]}, nil)
 
 	leaderless, _ := findingOf(st, findings.GroupLeaderless)
 	_, rebuilding := findingOf(st, findings.Rebuilding)

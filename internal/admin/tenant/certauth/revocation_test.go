@@ -23,7 +23,7 @@ func viewWith(list ...catalog.Revocation) *catalog.View {
 	return &catalog.View{Groups: []catalog.Group{{Access: catalog.Access{Revoked: list}}}}
 }
 
-// finalizedWith returns the view of a cluster at the floor that has revoked list.
+// finalizedWith returns the view of a cluster at the minimum serving level that has revoked list.
 func finalizedWith(t *testing.T, list ...catalog.Revocation) *catalog.View {
 	v := catalog.View{Groups: []catalog.Group{{}}, Upgraded: true, Finalized: level.MinServing}
 	var commands []catalog.Command

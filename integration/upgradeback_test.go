@@ -41,6 +41,12 @@ func TestUpgradeCanBeUndone(t *testing.T) {
 	wg.Go(func() { tenant.keepAlive(load) })
 	verify := func(tenant *loggedInTenant) {
 		t.Helper()
+		// The keys have a lease, and on a busy machine reading them takes longer than its TTL.
+		reading, done := context.WithCancel(t.Context())
+		var renewal sync.WaitGroup
+		defer renewal.Wait()
+		defer done()
+		renewal.Go(func() { tenant.keepAlive(reading) })
 		tenant.verify(t, keys)
 		must(t, plain.Verify(t.Context(), kv))
 	}

@@ -3,6 +3,7 @@
 package backup_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -20,6 +21,7 @@ import (
 	"flotilla/internal/testutil/admintest"
 	"flotilla/quictransport/pki"
 	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/ship"
 )
 
 // trust has the keyspace name trust a new CA, and returns that.
@@ -381,7 +383,15 @@ func TestAPurgeMakesNoEarlierTenantTheLastOwner(t *testing.T) {
 			t.Error("the only tenant is not the last")
 		}
 
-		second := c.createBackedUp("a")
+		// This version gives no used name at that level, so send the command of an older one.
+		var second flotilla.GroupID
+		c.retry(func(ctx context.Context, s *ship.Shipper) error {
+			create := catalog.CreateGroup{Kind: catalog.KeyspaceKind, Name: "a", Voters: []flotilla.NodeID{1}}
+			_, err := s.Host.Group(0).Propose(ctx, create.Append(nil))
+			second, _ = s.Host.View().Keyspace("a")
+			return err
+		})
+		c.configure(catalog.Backup{})
 		c.delete("a")
 		_, err := c.reader().Purge(t.Context(), []flotilla.GroupID{second})
 		check(t, err)

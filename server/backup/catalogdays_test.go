@@ -80,7 +80,7 @@ func (c *cluster) expectNoLoss() {
 	leader := c.catalogLeader()
 	check(c.t, leader.Gate.RunWork(local.WorkAuditing, leader.Host.View().Backup(), leader.Auditor.Audit))
 	for id, s := range c.nodes {
-		if losses := s.Audits.Losses.Load(); losses > 0 {
+		if losses := s.Audits.Losses(); losses > 0 {
 			c.t.Errorf("node %d has reported %d losses", id, losses)
 		}
 	}

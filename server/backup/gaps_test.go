@@ -90,14 +90,13 @@ func TestGapIsLoggedOnce(t *testing.T) {
 		synctest.Wait()
 		s.Log = slog.New(slog.NewTextHandler(&log, nil))
 		c.setBucketUp(false)
-		s.Positions.Mu.Lock()
+		s.Positions.Forget(func(id flotilla.GroupID) bool { return id == g })
 		// the log of a restored keyspace begins later
-		s.Positions.Positions[g] = progress.Position{Group: g, Name: "a", BaseAt: 1}
-		s.Positions.Mu.Unlock()
+		s.Positions.Merge(s.Positions.Series(), []progress.Position{{Group: g, Name: "a", BaseAt: 1}})
 		c.apply(g, put("k", "1", 0))
 		c.wait(3 * contents.ShipInterval)
 		synctest.Wait()
-		if strings.Count(log.String(), "has lost commands") != 1 {
+		if strings.Count(log.String(), "compacted before its commands") != 1 {
 			t.Errorf("the log: %s", &log)
 		}
 	})

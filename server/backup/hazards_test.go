@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/catalog"
@@ -44,14 +45,16 @@ func TestStoredBaseDoesNotMarkItsPackAsShipped(t *testing.T) {
 		c.configure(catalog.Backup{KeepSeconds: 400})
 		c.wait(101 * time.Second)
 		c.setBucketUp(false)
-		s.UploadJobs.Mu.Lock()
-		s.UploadJobs.Running[g] = true // no round of the node begins the base
-		s.UploadJobs.Mu.Unlock()
+		// While this job runs, no round of the node begins the base.
+		release := make(chan struct{})
+		s.UploadJobs.Begin(g, local.WorkBases, time.Hour, func(context.Context) error {
+			<-release
+			return nil
+		})
 		first := c.apply(g, put("k", "1", 0))
 		last := c.apply(g, put("k", "2", 0))
-		s.UploadJobs.Mu.Lock()
-		delete(s.UploadJobs.Running, g)
-		s.UploadJobs.Mu.Unlock()
+		close(release)
+		synctest.Wait()
 		c.setBucketUp(true)
 		to, err := s.Open(s.Host.View().Backup())
 		check(t, err)

@@ -105,7 +105,7 @@ func TestAuditTellsTheTruthUnderLifecycleRules(t *testing.T) {
 				for name, state := range want {
 					c.expect(name, contents.Moment{}, state)
 				}
-				_, next, _ := c.nodes[1].Audits.Lifecycle.Load().Describe()
+				_, next, _ := c.nodes[1].Audits.LifecycleWarning()
 				if next.Name != x.warns || len(found) != min(len(x.warns), 1) {
 					t.Errorf("after the refill, status has %v with %+v", found, next)
 				}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla"
@@ -15,6 +16,7 @@ import (
 	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/progress"
 	"flotilla/server/backup/internal/ship"
 )
 
@@ -295,9 +297,9 @@ func TestCommandsThatWereShippedTwice(t *testing.T) {
 		outdated, _, _ := l.Position(g)
 		c.apply(g, put("k", "1", 0))
 		c.wait(contents.ShipInterval)
-		l.Mu.Lock()
-		l.Positions[g] = outdated
-		l.Mu.Unlock()
+		synctest.Wait()
+		l.Forget(func(id flotilla.GroupID) bool { return id == g })
+		l.Merge(l.Series(), []progress.Position{outdated})
 		last := c.apply(g, put("k", "2", 0))
 		c.wait(contents.ShipInterval)
 		c.expect("a", contents.Moment{}, last)

@@ -137,9 +137,7 @@ func TestPieceThatAPeerRemembersIsNoFork(t *testing.T) {
 		c.wait(2 * contents.ShipInterval)
 		s := c.leader(g)
 		at, _, _ := s.Positions.Position(g)
-		s.Positions.Mu.Lock()
-		delete(s.Positions.Positions, g)
-		s.Positions.Mu.Unlock()
+		s.Positions.Forget(func(id flotilla.GroupID) bool { return id == g })
 		last := records.Extent{
 			Group:    g,
 			Name:     "a",

@@ -241,7 +241,7 @@ var backupFaults = []Mutant{
 		Breaks: "an audit leaves no record of a deleted keyspace's last pack",
 		Killer: "server/backup TestAuditRecordsTheLastPackOfADeletedKeyspace",
 		Edits: []Edit{{
-			"server/backup/internal/ship/audit.go",
+			"server/backup/internal/ship/auditrun.go",
 			`if id.Name != "" && end.To > 0 &&`,
 			`if !FAULT && id.Name != "" && end.To > 0 &&`,
 		}},
@@ -251,7 +251,7 @@ var backupFaults = []Mutant{
 		Breaks: "an audit erases the proof that a keyspace is lost",
 		Killer: "server/backup TestAuditForgetsNoLoss",
 		Edits: []Edit{{
-			"server/backup/internal/ship/audit.go",
+			"server/backup/internal/ship/auditrun.go",
 			`		next.Add(lost...)`,
 			`		if !FAULT {
 			next.Add(lost...)

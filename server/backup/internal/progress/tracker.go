@@ -13,15 +13,15 @@ import (
 
 const (
 	// AppliedPointMillis is the longest time between the first and the last command of one
-	// appliedPoint. Points become longer only when they are thinned out.
+	// AppliedPoint. Points become longer only when they are thinned.
 	AppliedPointMillis = 100
 	// maxAppliedPoints bounds the number of applied points of a group. A long outage of the bucket
 	// can reach that number, and neighbouring points are then joined (thinned).
 	maxAppliedPoints = 1024
 )
 
-// Position says how far the backup of one group has come. It travels between nodes, so its fields
-// keep their order.
+// Position says how far one group is backed up. It is sent between nodes, so the order of its
+// fields must not change.
 type Position struct {
 	Group flotilla.GroupID
 	// Name is the name under which a keyspace is stored in the backup. It is empty for a group that
@@ -31,45 +31,50 @@ type Position struct {
 	// revision there.
 	Index    flotilla.Index
 	Revision int64
-	// Shipped is when the backup reached Index, and BaseAt is the time of its newest base (full
-	// copy). Both are in Unix milliseconds.
+	// Shipped is when the backup reached Index, and BaseAt is the time of its newest base. Both are
+	// in Unix milliseconds.
 	Shipped, BaseAt int64
 	// SinceBase is the size of the commands after that base.
 	SinceBase int64
 }
 
+// SnapshotOlderThan reports whether the group's last snapshot is at least age old. It also reports
+// true if the snapshot's time lies in the future, and so cannot be trusted.
+//
+// BaseAt and Shipped both hold the time of that snapshot. But BaseAt never decreases, so it stays
+// in the future after a clock was ahead. Shipped is used then.
+func (p Position) SnapshotOlderThan(age time.Duration) bool {
+	last, now := p.BaseAt, time.Now().UnixMilli()
+	if contents.IsFuture(last, now) {
+		last = p.Shipped
+	}
+	return contents.IsFuture(last, now) || now-last >= age.Milliseconds()
+}
+
+// IsMissingBase reports whether the keyspace still needs its first base of the present series.
+func (p Position) IsMissingBase() bool { return p.BaseAt == 0 }
+
 // AppliedPoint records when a run of commands was applied. The run begins after the previous point
-// and ends at index. It was applied between the times first and last, in Unix milliseconds, and
-// left the keyspace at revision.
+// and ends at Index. It was applied between the times First and Last, in Unix milliseconds, and
+// left the keyspace at Revision.
 type AppliedPoint struct {
 	Index       flotilla.Index
 	Revision    int64
 	First, Last int64
 }
 
-// tracker is what one node knows of the backup's progress. A keyspace's backup consists of bases,
-// which are full copies, and of the commands after them. Normally the keyspace's leader ships
-// (uploads) these, in rounds. The tracker has two things for a group:
-//
-//   - Its position says how far it has been shipped. Every node has the positions of all groups.
-//   - Its backlog says when the local replica has applied the commands beyond that position, as a
-//     list of applied points. A group with a backlog is pending: the next round checks it.
-//
-// Every replica keeps its backlog until it learns that the commands are shipped. So any replica can
-// continue the backup when it becomes the leader.
+// tracker stores the position of every group, and the backlog of each local replica.
 //
 // Invariants:
-//   - Within a series, a position only rises.
+//   - Within a series, a position never moves backwards.
 //   - A position covers only what was stored in the bucket. If it is outdated, commands are shipped
 //     twice, which is harmless.
 type tracker struct {
-	Mu sync.Mutex
-	// ofSeries identifies the present run of the backup, and comes from the backup's settings. It
-	// is 0 while there is no backup. Positions of another series are ignored.
+	mu sync.Mutex
+	// ofSeries is the series to which the positions belong, or 0 while there is no backup.
 	ofSeries  uint64
-	Positions map[flotilla.GroupID]Position
-	// backlogs has the groups with a local replica that may have something to ship, and their
-	// applied points, oldest first.
+	positions map[flotilla.GroupID]Position
+	// backlogs contains the pending groups.
 	backlogs map[flotilla.GroupID]*backlog
 	counts   trackerVersion
 }
@@ -78,29 +83,29 @@ type tracker struct {
 // give a group its first position, or the first under another name.
 type trackerVersion struct{ changes, beginnings uint64 }
 
-// backlog describes the commands that a replica has applied beyond its group's position.
+// backlog describes the commands that a replica applied after its group's position.
 type backlog struct {
-	// since is when the oldest command that is not shipped was applied, or when the replica was
-	// found to lack a base.
+	// since is when the oldest unshipped command was applied, or when the replica was found to need
+	// a base.
 	since         int64
 	appliedPoints []AppliedPoint
-	// caughtUp says that everything has been shipped. since is then out of date, and the next
-	// command that is applied sets it.
+	// caughtUp says that everything is shipped. since is then out of date, and the next applied
+	// command sets it.
 	caughtUp bool
 	// pendingBase is the index of a base that is being uploaded and will become the position. It is
 	// valid if hasPendingBase is set. The log after that index must be kept meanwhile.
 	pendingBase    flotilla.Index
 	hasPendingBase bool
-	// askedAt is when the leader last asked this replica to ship in its location.
+	// askedAt is when the leader last asked this replica to ship in its stead.
 	askedAt int64
 }
 
 // Reset forgets everything, and begins a series.
 func (t *tracker) Reset(series uint64) {
-	t.Mu.Lock()
-	defer t.Mu.Unlock()
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	t.ofSeries = series
-	t.Positions = map[flotilla.GroupID]Position{}
+	t.positions = map[flotilla.GroupID]Position{}
 	t.backlogs = map[flotilla.GroupID]*backlog{}
 	t.counts.changes++
 }
@@ -112,37 +117,38 @@ func (t *tracker) backlogLocked(g flotilla.GroupID, now int64) *backlog {
 	return t.backlogs[g]
 }
 
-// MarkPending makes a group pending, so that the next round checks it. If nothing of the group has
-// been shipped yet, its backup counts as lagging from the time since, or from earlier.
+// MarkPending makes the next round check a group. If the group was never shipped, its lag counts
+// from the time since at the latest.
 func (t *tracker) MarkPending(g flotilla.GroupID, since int64) {
-	t.Mu.Lock()
-	defer t.Mu.Unlock()
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	b := t.backlogLocked(g, since)
-	if _, known := t.Positions[g]; !known {
+	if _, known := t.positions[g]; !known {
 		b.since = min(b.since, since)
 	}
 }
 
-// TakeOver makes this node ship a group although another node leads it. That lasts for the duration
-// followerCheckAfter, during which hasTakenOver is true.
+// TakeOver makes this node ship a group although another node leads it. That lasts for
+// local.FollowerCheckAfter, during which HasTakenOver is true.
 func (t *tracker) TakeOver(g flotilla.GroupID, now int64) {
-	t.Mu.Lock()
-	defer t.Mu.Unlock()
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	t.backlogLocked(g, now).askedAt = now
 }
 
+// HasTakenOver reports whether this node is to ship the group in its leader's stead.
 func (t *tracker) HasTakenOver(g flotilla.GroupID, now int64) bool {
-	t.Mu.Lock()
-	defer t.Mu.Unlock()
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	return t.backlogs[g] != nil && now-t.backlogs[g].askedAt <= local.FollowerCheckAfter.Milliseconds()
 }
 
-// Applied records that the local replica has applied the commands up to index at the time now, and
-// has reached revision.
+// Applied records that the local replica applied the commands up to index at the time now, and
+// reached revision.
 func (t *tracker) Applied(g flotilla.GroupID, index flotilla.Index, revision, now int64) {
-	t.Mu.Lock()
-	defer t.Mu.Unlock()
-	if t.ofSeries == 0 || index <= t.Positions[g].Index {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.ofSeries == 0 || index <= t.positions[g].Index {
 		return
 	}
 
@@ -191,16 +197,16 @@ func thinned(appliedPoints []AppliedPoint) []AppliedPoint {
 // Merge updates the known positions with those that are further ahead. It does nothing if series is
 // not the present one.
 func (t *tracker) Merge(series uint64, positions []Position) {
-	t.Mu.Lock()
-	defer t.Mu.Unlock()
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	if series != t.ofSeries {
 		return
 	}
 
 	for _, p := range positions {
-		// A position has two parts that advance independently: how far the changes are shipped
+		// The two parts of a position advance independently: how far the changes are shipped
 		// (Index), and the newest base (BaseAt). Keep the newer of each.
-		old, known := t.Positions[p.Group]
+		old, known := t.positions[p.Group]
 		if known && p.Index <= old.Index && p.BaseAt <= old.BaseAt {
 			continue
 		}
@@ -215,7 +221,7 @@ func (t *tracker) Merge(series uint64, positions []Position) {
 			p.SinceBase = old.SinceBase
 		}
 
-		t.Positions[p.Group] = p
+		t.positions[p.Group] = p
 		t.counts.changes++
 		if !known || p.Name != old.Name {
 			t.counts.beginnings++
@@ -239,21 +245,21 @@ func (b *backlog) dropShipped(p Position) {
 
 // PositionAndPoints returns the position and the applied points of a group.
 func (t *tracker) PositionAndPoints(g flotilla.GroupID) (p Position, known bool, appliedPoints []AppliedPoint) {
-	t.Mu.Lock()
-	defer t.Mu.Unlock()
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	if b := t.backlogs[g]; b != nil {
 		appliedPoints = slices.Clone(b.appliedPoints)
 	}
-	p, known = t.Positions[g]
+	p, known = t.positions[g]
 	return p, known, appliedPoints
 }
 
-// Position returns the position of a group. since is the time from which its local replica has had
-// something to ship, or 0 if the group is not pending.
+// Position returns the position of a group. since is when the backlog of its local replica began,
+// or 0 if the group is not pending.
 func (t *tracker) Position(g flotilla.GroupID) (p Position, known bool, since int64) {
-	t.Mu.Lock()
-	defer t.Mu.Unlock()
-	p, known = t.Positions[g]
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	p, known = t.positions[g]
 	if b := t.backlogs[g]; b != nil {
 		since = b.since
 	}
@@ -262,16 +268,16 @@ func (t *tracker) Position(g flotilla.GroupID) (p Position, known bool, since in
 
 // PendingGroups returns the groups that may have something to ship.
 func (t *tracker) PendingGroups() []flotilla.GroupID {
-	t.Mu.Lock()
-	defer t.Mu.Unlock()
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	return slices.Collect(maps.Keys(t.backlogs))
 }
 
-// MarkIdle removes a group from the pending ones, unless it has applied a command after index or a
-// base is being uploaded.
+// MarkIdle removes a group from the pending ones, unless it applied a command after index or a base
+// is being uploaded.
 func (t *tracker) MarkIdle(g flotilla.GroupID, index flotilla.Index) {
-	t.Mu.Lock()
-	defer t.Mu.Unlock()
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	b := t.backlogs[g]
 	if b == nil || b.hasPendingBase {
 		return
@@ -283,57 +289,43 @@ func (t *tracker) MarkIdle(g flotilla.GroupID, index flotilla.Index) {
 
 // Forget drops the positions of the groups for which gone returns true.
 func (t *tracker) Forget(gone func(flotilla.GroupID) bool) {
-	t.Mu.Lock()
-	defer t.Mu.Unlock()
-	maps.DeleteFunc(t.Positions, func(g flotilla.GroupID, _ Position) bool { return gone(g) })
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	maps.DeleteFunc(t.positions, func(g flotilla.GroupID, _ Position) bool { return gone(g) })
 }
 
-// SetPendingBase records that the upload of a base at index has begun, or, if on is false, that it
-// has ended.
+// SetPendingBase records the start of the upload of a base at index, or its end if on is false.
 func (t *tracker) SetPendingBase(g flotilla.GroupID, index flotilla.Index, on bool) {
-	t.Mu.Lock()
-	defer t.Mu.Unlock()
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	if b := t.backlogs[g]; b != nil {
 		b.pendingBase, b.hasPendingBase = index, on
 	}
 }
 
-// NeededAfter returns the index after which the log of a group has yet to be shipped, and so must
-// be kept. It returns false if the position is not known. It also does so for a group that is not a
-// keyspace, because the log of such a group is never shipped.
+// NeededAfter returns the index after which a group's log is not yet shipped, and so must be kept.
+// It returns false if the position is unknown, or if the group is not a keyspace, since only the
+// logs of keyspaces are shipped.
 func (t *tracker) NeededAfter(g flotilla.GroupID) (flotilla.Index, bool) {
-	t.Mu.Lock()
-	defer t.Mu.Unlock()
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	if b := t.backlogs[g]; b != nil && b.hasPendingBase {
 		return b.pendingBase, true
 	}
-	p, known := t.Positions[g]
+	p, known := t.positions[g]
 	return p.Index, known && p.Name != ""
 }
 
 // All returns the series and its positions.
 func (t *tracker) All() (series uint64, positions []Position) {
-	t.Mu.Lock()
-	defer t.Mu.Unlock()
-	return t.ofSeries, slices.Collect(maps.Values(t.Positions))
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.ofSeries, slices.Collect(maps.Values(t.positions))
 }
 
-// Version returns a value that changes when the positions do.
-func (t *tracker) Version() trackerVersion {
-	t.Mu.Lock()
-	defer t.Mu.Unlock()
+// version returns a value that changes when the positions do.
+func (t *tracker) version() trackerVersion {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	return t.counts
-}
-
-// SnapshotOlderThan reports whether the group's last snapshot is at least age old. It also reports
-// true if the snapshot's time lies in the future, and so cannot be trusted.
-//
-// BaseAt and Shipped both hold the time of that snapshot. But BaseAt never decreases, so it stays
-// in the future after a clock was ahead. Shipped is used then.
-func (p Position) SnapshotOlderThan(age time.Duration) bool {
-	last, now := p.BaseAt, time.Now().UnixMilli()
-	if contents.IsFuture(last, now) {
-		last = p.Shipped
-	}
-	return contents.IsFuture(last, now) || now-last >= age.Milliseconds()
 }

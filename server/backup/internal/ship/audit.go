@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/catalog"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/contents"
 	"flotilla/server/backup/internal/local"
@@ -20,12 +19,12 @@ import (
 )
 
 const (
-	// maxHoles bounds how many holes (runs of missing commands) an audit reports for one keyspace.
-	// resultsPerMessage is how many results fit into one auditMessage.
+	// maxHoles bounds how many holes an audit reports for one keyspace. resultsPerMessage is how
+	// many results fit into one auditMessage.
 	maxHoles          = 32
 	resultsPerMessage = 512
-	// steadyTicks is how many ticks a leader must have led before an audit takes its commit index
-	// for that of the group.
+	// steadyTicks is how many ticks a replica must have led before an audit trusts its commit
+	// index.
 	steadyTicks = 10
 )
 
@@ -39,186 +38,110 @@ type auditor struct {
 	saver     *snapshotSaver
 }
 
-// Audit checks that the backup's folder still has everything that the nodes have shipped. Objects
-// can vanish, for example through a lifecycle rule of the bucket. The coordinator, which is the
-// node that maintains the whole folder, runs the audit (DESIGN.md#audits):
-//  1. It collects the positions. A position says up to which log index a group was shipped. They
-//     are collected before the listing, so everything that they cover must appear in the listing.
-//  2. It lists the folder, and compares each group's history with its position. A history is the
-//     group's stored pieces, each with an extent that says which indexes it covers. Objects that
-//     are damaged, or that the bucket has moved to archival storage, count as missing.
-//  3. It sends the results to the nodes, and the leaders ship again what is missing.
-//  4. It stores a watermark for each group. That records the index up to which the group was
-//     shipped (To), a time by which it had no later command (Until), and when it was last found
-//     complete (Seen).
+// Audit checks that the folder still contains everything that the nodes shipped (DESIGN.md#audits).
+// Objects can vanish, for example through a lifecycle rule of the bucket.
 //
-// The listing serves two more purposes. It yields a new inventory, which is a stored list of
-// objects that saves readers a listing of their own. And it reveals mixtures, which are keyspace
-// names with pieces from two different clusters.
+//  1. It collects the positions. That comes first, so everything that they cover must appear in the
+//     listing.
+//  2. It lists the folder, and compares each group's history with its position. Damaged and
+//     archived objects count as missing.
+//  3. It carries over the losses that only the old inventory proves.
+//  4. It sends the results to the nodes, and the leaders ship again what is missing.
+//  5. It stores a new inventory, and a watermark for each group. A watermark records the index up
+//     to which the group was shipped (To), a time at which that was its last command (Until), and
+//     when the group was last found complete (Seen).
+//
+// The listing also reveals mixtures: keyspace names with pieces from two different clusters.
 func (a *auditor) Audit(ctx context.Context, t *local.Target) error {
 	run := a.beginAudit(ctx, t)
-	reader := t.Reader()
-	nextInventory := contents.NewInventory()
-	// The new inventory replaces only the inventory objects that exist before the folder is listed.
+	// The new inventory replaces only the parts that exist before the folder is listed.
 	parts, err := contents.ListInventory(ctx, t.Bucket, t.TimelineID)
 	if err != nil {
 		return err
 	}
-	nextInventory.Replaces = parts
+	run.inventory.Replaces = parts
 
+	reader := t.Reader()
 	archives, ctx := newArchiveSearch(ctx, t.Bucket)
-	run.mixtures.Reader = t.Reader()
-	run.formerMixtures.Reader = run.mixtures.Reader
 	err = reader.EachGroup(ctx, contents.WholeHistory, func(history *contents.History) error {
-		nextInventory.Add(history.Pieces...)
-		nextInventory.Trim(history.ID())
-		e := history.Pieces[0].Extent
-		run.Ends[history.ID()] = history.End()
-		run.searchMixtures(ctx, history)
-		if err := archives.removeArchived(ctx, history); err != nil {
-			return err
-		}
-		a.auditHistory(run, t, e, history)
-		return nil
+		return a.auditHistory(ctx, t, run, archives, history)
 	})
-	// If the backup has begun a new series meanwhile, the results are obsolete.
+	// If a new series began meanwhile, the results are obsolete.
 	if err != nil || a.positions.SyncSeries() != t.Settings.Series {
 		return err
 	}
-
-	if err := run.auditAnchors(ctx, t, &a.saver.catalogs); err != nil {
+	if err := a.auditAnchors(ctx, t, run); err != nil {
 		return err
 	}
 
-	// Read the old records only now, so that they lack what was purged during the listing.
-	uploaded, err := reader.ReadUploads(ctx)
-	if err := cmp.Or(err, uploaded.UnreadMarks); err != nil {
+	if err := a.carryOverLosses(ctx, reader, run); err != nil {
 		return err
 	}
-	if err := run.dropPurged(ctx, reader, a.Host.View(), nextInventory, uploaded.Recorded); err != nil {
-		return err
-	}
-	if err := run.RememberLost(ctx, reader, nextInventory, uploaded.Recorded); err != nil {
-		return err
-	}
-	nextInventory.Undelivered = uploaded.Recorded.Undelivered
-	watermarks := uploaded.Marks
-
 	archived, err := archives.result(ctx)
 	if err != nil {
 		return err
 	}
-	// For the node's status, keep the bucket's rules that harm the backup, and what they have
-	// archived.
-	a.audits.Lifecycle.Store(&lifecycleReport{harmfulRules(ctx, t), archived})
-
-	mixed := run.mixtures.Result(ctx)
-	a.audits.setMixed(mixed)
-	// Readers rely on an inventory only if it is marked complete. They must still notice a mixture,
-	// but that shows only in the whole history, and an inventory omits the older objects. So with a
-	// mixture the inventory is not marked, and readers go on listing the folder.
-	nextInventory.Complete = len(mixed)+len(run.formerMixtures.Result(ctx)) == 0
-
-	results, incomplete := run.advanceWatermarks(watermarks, mixed)
-	// A deleted keyspace is not judged, but its last changes may be in a pack, of which only a
-	// watermark can tell.
-	for id, end := range run.Ends {
-		if id.Name != "" && end.To > 0 && contents.IsDeleted(run.View, id.Group) {
-			watermarks.Add(records.Watermark{Group: id.Group, To: end.To})
-		}
-	}
-	if a.audits.setIncomplete(incomplete) {
-		a.Log.Warn("the bucket has lost objects, which are uploaded again; earlier points in time may no longer be restorable",
-			"of", contents.AbbreviateNames(incomplete))
-	}
-	for some := range slices.Chunk(results, resultsPerMessage) {
-		a.audits.broadcastAuditMessage(ctx, auditMessage{Series: t.Settings.Series, Results: some})
-	}
-
-	// Store the new inventory and the watermarks, except those of deleted groups that were purged
-	// or have expired. register restores the objects by which readers find the backup, if they are
-	// missing.
-	maps.DeleteFunc(watermarks, func(g flotilla.GroupID, _ records.Watermark) bool {
-		return !run.Stored[g] && contents.IsDeleted(run.View, g)
-	})
-	_, err = a.registry.Register(ctx, t)
-	err = errors.Join(err, nextInventory.Store(ctx, t.Bucket, t.TimelineID), a.putWatermarks(ctx, t, watermarks))
-	if err != nil {
-		return err
-	}
-	// An intent is a small object that announces an upload which the inventory does not list yet.
-	// Delete the intents that the new inventory covers, and the objects that held the previous
-	// watermarks.
-	intents, err := contents.ListIntents(ctx, t.Bucket, t.TimelineID, "")
-	return errors.Join(err, nextInventory.DeleteFulfilled(ctx, t.Bucket, t.TimelineID, intents), t.Bucket.Delete(ctx, uploaded.MarkKeys))
-}
-
-// AuditRun is the state of one audit.
-type AuditRun struct {
-	// began is when the audit began, in Unix milliseconds, and view is the catalog at that time.
-	began int64
-	View  *catalog.View
-	// latest has the index of each keyspace's last command, where that is known.
-	latest map[flotilla.GroupID]flotilla.Index
-	// shipped and results have the position and the result of each group that is audited.
-	shipped map[flotilla.GroupID]progress.Position
-	results map[flotilla.GroupID]auditResult
-	// Ends has the end of each history in the listing.
-	Ends map[records.HistoryID]contents.ListedEnd
-	// Stored has the groups that appear in the listing, or that the bucket has lost.
-	Stored map[flotilla.GroupID]bool
-	// mixtures examines the names of keyspaces that exist in the cluster, and formerMixtures the
-	// other names.
-	mixtures, formerMixtures contents.MixtureSearch
+	a.audits.setLifecycle(&lifecycleReport{harmfulRules(ctx, t), archived})
+	a.publishResults(ctx, t, run)
+	return a.storeRecords(ctx, t, run)
 }
 
 // beginAudit collects the positions of the groups.
 func (a *auditor) beginAudit(ctx context.Context, t *local.Target) *AuditRun {
 	run := &AuditRun{
-		began:   time.Now().UnixMilli(),
-		View:    a.Host.View(),
-		shipped: map[flotilla.GroupID]progress.Position{},
-		results: map[flotilla.GroupID]auditResult{},
-		Ends:    map[records.HistoryID]contents.ListedEnd{},
-		Stored:  map[flotilla.GroupID]bool{},
+		began:     time.Now().UnixMilli(),
+		View:      a.Host.View(),
+		shipped:   map[flotilla.GroupID]progress.Position{},
+		results:   map[flotilla.GroupID]auditResult{},
+		Ends:      map[records.HistoryID]contents.ListedEnd{},
+		Stored:    map[flotilla.GroupID]bool{},
+		inventory: contents.NewInventory(),
 	}
+	run.mixtures.Reader = t.Reader()
+	run.formerMixtures.Reader = run.mixtures.Reader
 	run.latest = a.latestIndexes(ctx)
 	a.positions.FetchAllPositions(ctx, t)
 	for g := range run.View.Live() {
-		// Audit the groups that have a position. Skip a successor that has yet to get its name.
+		// Audit the groups with a position, except the successor of an unfinished restore.
 		if at, known, _ := a.positions.Position(g.ID); known && !g.Stage().AwaitsName() {
 			run.shipped[g.ID] = at
-			// This result stands if the listing has nothing of the group.
+			// This result stands if the group does not appear in the listing.
 			run.results[g.ID] = auditResult{Group: g.ID, Baseless: true, BaseAt: at.BaseAt}
 		}
 	}
 	return run
 }
 
-// searchMixtures passes the history of a keyspace to the search that examines its name.
-func (run *AuditRun) searchMixtures(ctx context.Context, history *contents.History) {
-	name := history.Pieces[0].Name
-	if _, exists := run.View.Keyspace(name); exists {
-		run.mixtures.Add(ctx, history)
-	} else if name != "" {
-		run.formerMixtures.Add(ctx, history)
-	}
-}
+// auditHistory adds one listed history to the new inventory, and compares it with its group's
+// position.
+func (a *auditor) auditHistory(
+	ctx context.Context,
+	t *local.Target,
+	run *AuditRun,
+	archives *archiveSearch,
+	history *contents.History,
+) error {
+	id := history.ID()
+	run.inventory.Add(history.Pieces...)
+	run.inventory.Trim(id)
+	run.Ends[id] = history.End()
+	run.Stored[id.Group] = true
+	run.searchMixtures(ctx, history)
 
-// auditHistory compares a history with its group's position. e is the extent of any piece that the
-// listing has found of it. history itself may have no piece left, if all of them are archived.
-func (a *auditor) auditHistory(run *AuditRun, t *local.Target, e records.Extent, history *contents.History) {
-	if at, known := run.shipped[e.Group]; known && at.Name == e.Name {
-		history.Pieces = slices.DeleteFunc(history.Pieces, a.audits.isDamaged)
-		run.results[e.Group] = compareWithPosition(history, at, t)
+	if err := archives.removeArchived(ctx, history); err != nil {
+		return err
 	}
-	run.Stored[e.Group] = true
+	if at, known := run.shipped[id.Group]; known && at.Name == id.Name {
+		history.Pieces = slices.DeleteFunc(history.Pieces, a.audits.isDamaged)
+		run.results[id.Group] = compareWithPosition(history, at, t)
+	}
+	return nil
 }
 
 // auditAnchors asks for a whole catalog if an object that the newest one builds on is missing or
-// damaged. The listing does not show which those are, but the coordinator has saved them.
-func (run *AuditRun) auditAnchors(ctx context.Context, t *local.Target, catalogs *CatalogWriter) error {
-	intact, err := catalogs.checkAnchors(ctx, t)
+// damaged. The listing does not show which objects those are, but the coordinator saved them.
+func (a *auditor) auditAnchors(ctx context.Context, t *local.Target, run *AuditRun) error {
+	intact, err := a.saver.checkAnchors(ctx, t)
 	if result, isAudited := run.results[wire.MetadataGroup]; isAudited && !intact {
 		result.Baseless = true
 		run.results[wire.MetadataGroup] = result
@@ -226,33 +149,67 @@ func (run *AuditRun) auditAnchors(ctx context.Context, t *local.Target, catalogs
 	return err
 }
 
-// advanceWatermarks adds the audit's findings to marks. It returns the results to send to the
-// nodes, and the sorted names of the groups that are incomplete. A keyspace whose name is in mixed
-// is not seen whole, because a restore refuses it although it lacks nothing.
-func (run *AuditRun) advanceWatermarks(marks contents.Watermarks, mixed []string) (results []auditResult, incomplete []string) {
-	for g, result := range run.results {
-		mark := records.Watermark{Group: g, To: run.shipped[g].Index}
-		// The group's last command is shipped, so it had no later one when the audit began.
-		// That says nothing of a name which it has lost.
-		if index, known := run.latest[g]; known && index <= mark.To && !run.View.StageOf(g).HasLostName() {
-			mark.Until = run.began
-		}
-		name := run.shipped[g].Name
-		if !result.isComplete() {
-			incomplete = append(incomplete, contents.SubjectOf(records.Extent{Group: g, Name: name}))
-		} else if !slices.Contains(mixed, name) {
-			mark.Seen = run.began
-		}
-		marks.Add(mark)
-		result.Seen = marks[g].Seen
-		results = append(results, result)
+// carryOverLosses reads the old inventory and watermarks into run. It keeps their proofs
+// of lost objects in the new inventory. It must run after the listing, so that the old records no
+// longer name what was purged meanwhile.
+func (a *auditor) carryOverLosses(ctx context.Context, r *contents.Reader, run *AuditRun) error {
+	uploaded, err := r.ReadUploads(ctx)
+	if err := cmp.Or(err, uploaded.UnreadMarks); err != nil {
+		return err
 	}
-	slices.Sort(incomplete)
-	return results, incomplete
+	if err := run.dropPurged(ctx, r, a.Host.View(), run.inventory, uploaded.Recorded); err != nil {
+		return err
+	}
+	run.marks, run.oldMarkKeys = uploaded.Marks, uploaded.MarkKeys
+	run.inventory.Undelivered = uploaded.Recorded.Undelivered
+	return run.RememberLost(ctx, r, run.inventory, uploaded.Recorded)
 }
 
-// compareWithPosition returns what the history lacks, given that its group was shipped up to the
-// position at.
+// publishResults adds the audit's findings to the watermarks and to this node's status, and sends
+// them to all nodes.
+func (a *auditor) publishResults(ctx context.Context, t *local.Target, run *AuditRun) {
+	mixed := run.mixtures.Result(ctx)
+	a.audits.setMixed(mixed)
+	// Readers rely on an inventory only if it is marked complete. But a mixture shows only in the
+	// whole history, and an inventory omits the older objects. So with a mixture the inventory is
+	// not marked, and readers keep listing the folder.
+	run.inventory.Complete = len(mixed)+len(run.formerMixtures.Result(ctx)) == 0
+
+	results, incomplete := run.advanceWatermarks(mixed)
+	run.updateMarksOfDeleted()
+	if a.audits.setIncomplete(incomplete) {
+		a.Log.Warn("the bucket has lost objects, which are uploaded again; "+
+			"earlier points in time may no longer be restorable", "of", contents.AbbreviateNames(incomplete))
+	}
+	for some := range slices.Chunk(results, resultsPerMessage) {
+		a.audits.broadcastAuditMessage(ctx, auditMessage{Series: t.Settings.Series, Results: some})
+	}
+}
+
+// storeRecords stores the new inventory and the watermarks, and then deletes the
+// objects that they replace. It also restores the objects by which readers find the backup.
+func (a *auditor) storeRecords(ctx context.Context, t *local.Target, run *AuditRun) error {
+	_, registerErr := a.registry.Register(ctx, t)
+	inventoryErr := run.inventory.Store(ctx, t.Bucket, t.TimelineID)
+	marks := records.EncodeWatermarks(slices.Collect(maps.Values(run.marks)), t.TimelineID)
+	marksKey := records.WatermarksKey(t.TimelineID, a.Host.NodeID(), time.Now())
+	marksErr := t.Bucket.Put(ctx, marksKey, bytes.NewReader(marks))
+	if err := errors.Join(registerErr, inventoryErr, marksErr); err != nil {
+		return err
+	}
+
+	// An intent announces an upload that the inventory does not list yet. The new inventory makes
+	// most of them needless.
+	intents, err := contents.ListIntents(ctx, t.Bucket, t.TimelineID, "")
+	return errors.Join(
+		err,
+		run.inventory.DeleteFulfilled(ctx, t.Bucket, t.TimelineID, intents),
+		t.Bucket.Delete(ctx, run.oldMarkKeys),
+	)
+}
+
+// compareWithPosition returns what is missing from history, given that its group was shipped up to
+// the position at.
 func compareWithPosition(history *contents.History, at progress.Position, t *local.Target) auditResult {
 	result := auditResult{Group: at.Group, BaseAt: at.BaseAt}
 	// isLatest reports whether a base or snapshot is at least as new as the last that was shipped,
@@ -266,8 +223,7 @@ func compareWithPosition(history *contents.History, at progress.Position, t *loc
 
 	bases := history.OfKind(records.KindBase)
 	// Any base is enough, because the changes after it lead to the newest state. But an encrypted
-	// backup, which has recipients, needs the latest base, since an older base may be encrypted to
-	// another key.
+	// backup needs the latest base, since an older one may be encrypted to another key.
 	result.Baseless = len(bases) == 0 || (len(t.Recipients) > 0 && !slices.ContainsFunc(bases, isLatest))
 	if len(bases) == 0 {
 		return result
@@ -299,69 +255,4 @@ func compareWithPosition(history *contents.History, at progress.Position, t *loc
 	}
 	result.Holes = result.Holes[max(len(result.Holes)-maxHoles, 0):]
 	return result
-}
-
-// RememberLost adds to next, the inventory that an audit has made from its listing, the objects of
-// recorded that lie beyond the end of that listing. The new inventory would otherwise erase the
-// only proof of their loss. The proof ends when a later upload replaces the objects, or they
-// expire.
-func (run *AuditRun) RememberLost(ctx context.Context, r *contents.Reader, next, recorded *contents.Inventory) error {
-	expiry := r.NewExpiryCheck(run.View)
-	for id := range recorded.Entries {
-		end, isListed := run.Ends[id]
-		history := &contents.History{Pieces: recorded.Pieces(r.TimelineID, id)}
-		if end.IsZero() {
-			if expired, err := expiry.HasExpired(ctx, history); err != nil {
-				return err
-			} else if expired {
-				continue
-			}
-		}
-		// The retention marks only what it finds, and without a marker the proof would never
-		// expire.
-		if !isListed && contents.IsDeleted(run.View, id.Group) && len(history.OfKind(records.KindEnded)) == 0 {
-			ended := records.Extent{
-				Kind:  records.KindEnded,
-				Group: id.Group,
-				Name:  id.Name,
-				First: run.began,
-				Last:  run.began,
-			}
-			history.Pieces = append(history.Pieces, contents.Piece{Extent: ended})
-		}
-
-		lost := slices.DeleteFunc(history.Pieces, func(p contents.Piece) bool {
-			// A catalog may be saved again under a lower index (see catalogIndex).
-			isSavedAgain := p.Kind == records.KindSnapshot && p.Last <= end.Last
-			return !end.IsZero() && (p.To <= end.To || isSavedAgain)
-		})
-		next.Add(lost...)
-		run.Stored[id.Group] = run.Stored[id.Group] || len(lost) > 0
-	}
-	return nil
-}
-
-// dropPurged removes from next the deleted keyspaces that were purged after the audit had listed
-// them, since the next audit would take them for lost. A purge has removed them from recorded.
-func (run *AuditRun) dropPurged(ctx context.Context, r *contents.Reader, view *catalog.View, next, recorded *contents.Inventory) error {
-	for id := range next.Entries {
-		if id.Name == "" || recorded.Entries[id] != nil || !contents.IsDeleted(view, id.Group) {
-			continue
-		}
-		left, err := r.ListPieces(ctx, []string{id.Folder(r.TimelineID)})
-		if err != nil {
-			return err
-		}
-		if len(left) == 0 {
-			delete(next.Entries, id)
-			delete(run.Stored, id.Group)
-		}
-	}
-	return nil
-}
-
-// putWatermarks stores marks as a new object.
-func (a *auditor) putWatermarks(ctx context.Context, t *local.Target, marks contents.Watermarks) error {
-	content := records.EncodeWatermarks(slices.Collect(maps.Values(marks)), t.TimelineID)
-	return t.Bucket.Put(ctx, records.WatermarksKey(t.TimelineID, a.Host.NodeID(), time.Now()), bytes.NewReader(content))
 }

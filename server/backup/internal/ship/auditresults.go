@@ -16,23 +16,23 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
+// auditService tells a node what an audit found.
+var auditService = peerrpc.NewService("backup.audit", peerrpc.Record[auditMessage](&local.Codec), peerrpc.Empty)
+
 // auditMessage carries a batch of audit results to a node. If Wanted is set, it instead asks the
-// coordinator, the node that runs the audits, for an audit. Series changes whenever the backup
-// starts afresh, as in a new location. A node ignores a message whose Series is not its own.
+// coordinator for an audit. A node ignores a message from another series.
 type auditMessage struct {
 	Series  uint64
 	Wanted  bool
 	Results []auditResult
 }
 
-// auditResult is what an audit has found out about one group. The backup of a keyspace consists of
-// bases, which are full copies of its state, and of the commands that followed them.
+// auditResult is what an audit found out about one group.
 type auditResult struct {
 	Group flotilla.GroupID
 	// Seen is when the group was last found complete, in Unix milliseconds.
 	Seen int64
-	// Holes are the runs of commands that the folder lacks after the group's oldest base, in
-	// log order.
+	// Holes are the runs of commands that are missing after the group's oldest base, in log order.
 	Holes []hole
 	// Baseless says that the group needs a new full copy of its state: a base for a keyspace, or a
 	// snapshot for another group. BaseAt is the time of the newest copy that was shipped before the
@@ -41,7 +41,15 @@ type auditResult struct {
 	BaseAt   int64
 }
 
-// hole is a run of commands that the folder lacks: those after From, up to To.
+// isComplete reports whether the folder contains all that the group's newest state needs.
+func (r *auditResult) isComplete() bool {
+	return !r.Baseless && !slices.ContainsFunc(r.Holes, func(h hole) bool { return h.Needed })
+}
+
+// asksForWork reports whether r lists anything that must be shipped again.
+func (r *auditResult) asksForWork() bool { return r.Baseless || len(r.Holes) > 0 }
+
+// hole is a run of commands that is missing from the folder: the indexes after From, up to To.
 type hole struct {
 	From, To flotilla.Index
 	// Time is the time of the command at From. Before and After are the keyspace's revisions at
@@ -51,33 +59,25 @@ type hole struct {
 	Needed bool
 }
 
-// audits holds the results of the backup's audits, as far as this node knows them.
+// audits holds the results of the audits, as far as this node knows them.
 //
-// To ship is to upload to the backup's bucket. A keyspace's backup consists of bases, which are
-// full copies, and of the commands after them. A piece is one stored part of it. The keyspace's
-// position says up to which log index it is shipped.
-//
-// A bucket may lose or damage objects. So the leader of group 0 audits it (see audit.go), and gives
-// each group an auditResult. A group is complete if the bucket has all that its newest state needs.
-// The result lists runs of missing commands (Holes), and says whether a new base is needed
-// (Baseless). Such a result is also the list of work for the group's leader. That node ships the
-// missing parts again, in refill, and removes them from its copy of the result.
+// A result is also the list of work for the group's leader. That node ships the missing parts again
+// (packer.refill), and removes them from its copy of the result.
 type audits struct {
 	*local.Node
 	positions *progress.Positions
 
-	// wanted is set to ask for an audit, and is acted on while this node leads group 0. losses
-	// counts how often an audit has found a group incomplete that was complete before.
+	// wanted asks for an audit, which runs if this node is the coordinator.
 	wanted atomic.Bool
-	Losses atomic.Int64
-	// unsealed says that the last sorting has found no sealed inventory.
+	losses atomic.Int64
+	// unsealed says that the last sorting found no sealed inventory.
 	unsealed atomic.Bool
-	// damaged is the set of the pieceIDs of damaged pieces. They are found by the bucket's
-	// maintenance, which moves pieces into their keyspaces' folders and removes expired ones.
+	// damaged contains the contents.PieceID of each damaged piece that sorting or the retention
+	// found.
 	damaged sync.Map
-	// Lifecycle is what this node's last audit has found out about the bucket's lifecycle rules,
-	// or nil.
-	Lifecycle atomic.Pointer[lifecycleReport]
+	// lifecycle is what this node's last audit found out about the bucket's lifecycle rules, or
+	// nil.
+	lifecycle atomic.Pointer[lifecycleReport]
 
 	mu      sync.Mutex
 	results map[flotilla.GroupID]auditResult
@@ -85,16 +85,11 @@ type audits struct {
 	// finds the group complete. The entry in results cannot tell that, because refill removes the
 	// missing parts from it as soon as it has shipped them.
 	failed map[flotilla.GroupID]time.Time
-	// incomplete names the groups that this node's last audit has found incomplete, sorted.
+	// incomplete names the groups that this node's last audit found incomplete, sorted.
 	incomplete []string
-	// mixed names the keyspaces for which this node's last audit has found two different histories
-	// in the backup (ErrMixed). Unlike a hole, that is not repaired by shipping again.
+	// mixed names the keyspaces for which this node's last audit found two different histories in
+	// the backup (ErrMixed). Unlike a hole, that is not repaired by shipping again.
 	mixed []string
-}
-
-// isComplete reports whether the folder has all that the group's newest state needs.
-func (r *auditResult) isComplete() bool {
-	return !r.Baseless && !slices.ContainsFunc(r.Holes, func(h hole) bool { return h.Needed })
 }
 
 // broadcastAuditMessage sends audit results, or a request for an audit, to all reachable nodes.
@@ -104,14 +99,14 @@ func (a *audits) broadcastAuditMessage(ctx context.Context, message auditMessage
 	auditService.Gather(ctx, a.Host, a.Host.Reached(), message)
 }
 
-// serveAudit handles an auditMessage. If a result shows that something is missing, and this node
-// has a replica of that group, the node's next round of shipping examines the group (markPending).
+// serveAudit handles an auditMessage. If a result shows that something is missing of a group with a
+// local replica, the next round examines that group.
 func (a *audits) serveAudit(_ context.Context, _ flotilla.NodeID, message auditMessage) (none peerrpc.None, _ error) {
 	if message.Series != a.positions.SyncSeries() {
 		return none, nil
 	}
 	if message.Wanted && a.IsCoordinator() {
-		a.wanted.Store(true)
+		a.want()
 	}
 	for _, r := range message.Results {
 		a.record(r)
@@ -122,14 +117,11 @@ func (a *audits) serveAudit(_ context.Context, _ flotilla.NodeID, message auditM
 	return none, nil
 }
 
-// asksForWork reports whether r lists anything that must be shipped again.
-func (r *auditResult) asksForWork() bool { return r.Baseless || len(r.Holes) > 0 }
-
 // ReportDamage notes that a piece is damaged. If that is new, it asks for an audit, in which the
 // piece counts as missing.
 func (a *audits) ReportDamage(id contents.PieceID) {
 	if _, known := a.damaged.LoadOrStore(id, nil); !known {
-		a.wanted.Store(true)
+		a.want()
 	}
 }
 
@@ -163,9 +155,9 @@ func (a *audits) record(r auditResult) {
 	}
 }
 
-// hasFailed reports whether the last audit has found a group incomplete. Audits are at most
-// sortInterval apart. So if the failure is older than that, this node has missed a newer result,
-// and the failure is ignored.
+// hasFailed reports whether the last audit found a group incomplete. A failed audit is repeated
+// within local.SortInterval. So an older failure is ignored: this node must have missed a newer
+// result.
 func (a *audits) hasFailed(g flotilla.GroupID) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -195,20 +187,29 @@ func (a *audits) forget(gone func(flotilla.GroupID) bool) {
 // forgetAll drops all results.
 func (a *audits) forgetAll() { a.forget(func(flotilla.GroupID) bool { return true }) }
 
+// want asks for an audit at this node.
+func (a *audits) want() { a.wanted.Store(true) }
+
+// isWanted reports whether an audit was asked for, and has not begun.
+func (a *audits) isWanted() bool { return a.wanted.Load() }
+
+// takeRequest is like isWanted, but also clears the request.
+func (a *audits) takeRequest() bool { return a.wanted.Swap(false) }
+
 // request asks the coordinator to audit a series.
 func (a *audits) request(ctx context.Context, series uint64) {
 	a.broadcastAuditMessage(ctx, auditMessage{Series: series, Wanted: true})
 }
 
-// setIncomplete records the groups that an audit has found incomplete, and reports whether any of
-// them is new.
+// setIncomplete records the groups that an audit found incomplete, and reports whether any of them
+// is new.
 func (a *audits) setIncomplete(names []string) (changed bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, name := range names {
 		if _, known := slices.BinarySearch(a.incomplete, name); !known {
 			changed = true
-			a.Losses.Add(1)
+			a.losses.Add(1)
 		}
 	}
 	a.incomplete = names
@@ -233,12 +234,24 @@ func (a *audits) mixedKeyspaces() []string {
 	return a.mixed
 }
 
+// Losses counts how often an audit found a group incomplete that was complete before.
+func (a *audits) Losses() int64 { return a.losses.Load() }
+
+func (a *audits) setLifecycle(r *lifecycleReport) { a.lifecycle.Store(r) }
+
+// clearFindings forgets what this node's last audit found to warn of.
+func (a *audits) clearFindings() {
+	a.setIncomplete(nil)
+	a.setMixed(nil)
+	a.setLifecycle(nil)
+}
+
 // noteSeal is called after each sorting, with whether the inventory is sealed. It asks for an audit
 // if not, because only the listing of an audit justifies a new seal. It asks once until it sees a
 // seal again, so a store in which no seal holds is not listed after every sorting.
 func (a *audits) noteSeal(sealed bool) {
 	if hasAsked := a.unsealed.Swap(!sealed); !sealed && !hasAsked {
-		a.wanted.Store(true)
+		a.want()
 	}
 }
 

@@ -18,16 +18,16 @@ type auditSchedule struct {
 	checkMarker periodicTask
 }
 
-// errIncomplete stands for an audit that has found something missing. The schedule treats it as a
+// errIncomplete stands for an audit that found something missing. The schedule treats it as a
 // failure, and so repeats the audit early.
 var errIncomplete = errors.New("the folder is incomplete")
 
-// auditIfDue runs an audit if one is due. That is after interval if anything was shipped, and after
-// idleAuditInterval otherwise. It also audits when the operator or checkMarker has asked for that.
-// Between audits it runs checkMarker, provided that the last audit has succeeded.
+// auditIfDue runs an audit if one is due. That is after interval if anything was shipped, after
+// contents.IdleAuditInterval otherwise, and whenever one was requested. Between audits it runs
+// checkMarker, provided that the last audit succeeded.
 func (a *auditor) auditIfDue(schedule *auditSchedule, settings catalog.Backup, interval time.Duration) {
-	shipments := a.positions.Shipments.Load()
-	wanted := a.audits.wanted.Swap(false)
+	shipments := a.positions.Shipments()
+	wanted := a.audits.takeRequest()
 	due := wanted || schedule.due(interval, shipments) || time.Since(schedule.last) >= contents.IdleAuditInterval
 	if !due {
 		if schedule.done && schedule.checkMarker.due(local.MarkerCheckInterval, shipments) {
@@ -42,30 +42,29 @@ func (a *auditor) auditIfDue(schedule *auditSchedule, settings catalog.Backup, i
 		err = errIncomplete
 	}
 	schedule.finish(shipments, err)
-	// Repeat a failed audit within sortInterval. The nodes ignore a failure that is older than that
-	// (audits.hasFailed).
+	// The nodes ignore a failure that is older than local.SortInterval (audits.hasFailed), so
+	// repeat a failed audit within that time.
 	schedule.retryDelay = min(schedule.retryDelay, local.SortInterval)
 }
 
-// checkMarker is a cheap test for lost objects. It asks for an audit if the marker or the series
-// entry is gone, which are the two small objects by which readers find this backup in the bucket.
-// They are its oldest objects, so a rule that expires objects removes them first. register looks
-// for them, and stores them again if they are missing.
+// checkMarker is a cheap test for lost objects. Readers find this backup by two small objects, the
+// marker and the series entry. They are its oldest objects, so a rule that expires objects removes
+// them first. If one is gone, checkMarker stores it again and asks for an audit.
 func (a *auditor) checkMarker(ctx context.Context, t *local.Target) error {
 	missing, err := a.registry.Register(ctx, t)
 	if missing {
-		a.audits.wanted.Store(true)
+		a.audits.want()
 	}
 	return err
 }
 
-// SealCheckDelay is how long after its start a node checks the seal. By then it has a present
-// catalog, and reaches the coordinator.
+// SealCheckDelay is how long after its start a node checks the seal. By then its catalog is
+// current, and it reaches the coordinator.
 const SealCheckDelay = time.Minute
 
 // checkSealAfterStart asks the coordinator for an audit if the inventory of a directory is not
-// sealed. Kubernetes breaks the seal when it hands a volume to a pod that starts (fsGroup), and a
-// cluster at rest has no sorting that would notice. A new coordinator audits anyway.
+// sealed. Kubernetes breaks the seal when it hands a volume to a starting pod (fsGroup), and an
+// idle cluster runs no sorting that would notice. A new coordinator audits anyway.
 func (a *auditor) checkSealAfterStart(view *catalog.View) {
 	settings := view.Backup()
 	if settings.IsZero() || bucket.IsS3(settings.To) || a.IsCoordinator() {

@@ -18,26 +18,21 @@ import (
 )
 
 // BeginBase starts a job that ships the base of a large keyspace. The work counts towards the
-// keyspace's share of the processors.
-//
-// at is the keyspace's current position. If restart is set, the position moves to the base, and
-// shipping goes on with the changes after the base. Otherwise shipping goes on from at, so that the
-// backup's history has no gap.
+// keyspace's share of the processors. at is the keyspace's position, and restart is as for addBase.
 func (pk *packer) BeginBase(t *local.Target, m *mvcc.Machine, at progress.Position, restart bool) {
 	timeout := jobTimeout + time.Duration(m.Summary().Size/slowestUpload)*time.Second
-	pk.uploadJobs.beginJob(at.Group, local.WorkBases, timeout, func(ctx context.Context) error {
+	pk.uploadJobs.Begin(at.Group, local.WorkBases, timeout, func(ctx context.Context) error {
 		capture, err := m.Capture()
 		if err != nil {
 			return nil // The replica has left or failed, which is not a failure of the backup.
 		}
 		defer capture.Close()
 
-		// capture is a fixed state of the keyspace. e is the extent of its base, and after is the
-		// keyspace's position once the base is stored.
+		// after is the keyspace's position once the base is stored.
 		e, after := pk.baseOf(capture, at, restart)
 		if restart {
 			// The changes after the base will be shipped from the Raft log. So keep the log from
-			// the base's index on while the upload lasts.
+			// the base's index on during the upload.
 			pk.positions.SetPendingBase(at.Group, capture.Index, true)
 			defer pk.positions.SetPendingBase(at.Group, 0, false)
 		}
@@ -62,7 +57,7 @@ func (pk *packer) tiesOfBase(e records.Extent) records.Ties {
 	return records.Ties{Parent: records.ParentHashOf(c), Last: local.IDOf(c)}
 }
 
-// These constants name the values of the parameter restart of addBase.
+// These are the values of the parameter restart of addBase and BeginBase.
 const (
 	restartAtBase = true
 	KeepPosition  = false
@@ -72,7 +67,7 @@ const (
 // it. If restart is set, the keyspace's position moves to the base, and later changes follow the
 // base. Otherwise the changes continue from the old position, without a gap.
 func (pk *packer) addBase(p *Pack, t *local.Target, due DueKeyspace, at progress.Position, restart bool) error {
-	if pk.uploadJobs.has(at.Group) {
+	if pk.uploadJobs.isRunning(at.Group) {
 		return nil
 	}
 	if due.Machine.Summary().Size > MaxPackedBase {
@@ -94,32 +89,31 @@ func (pk *packer) addBase(p *Pack, t *local.Target, due DueKeyspace, at progress
 	if err := p.AddSmall(e, pk.tiesOfBase(e), content.Bytes()); err != nil {
 		return err
 	}
-	p.BytesLeft = p.BytesLeft - content.Len()
+	p.BytesLeft -= content.Len()
 	p.Positions = append(p.Positions, after)
 	return nil
 }
 
-// baseOf returns the extent of a base that was captured just now, and the position that the
-// keyspace has once the base is stored. restart is as for addBase.
+// baseOf returns the extent of a base that was just captured, and the keyspace's position once that
+// base is stored. restart is as for addBase.
 func (pk *packer) baseOf(c mvcc.Capture, at progress.Position, restart bool) (records.Extent, progress.Position) {
 	now := time.Now().UnixMilli()
 	// For a keyspace's first base, First is when the keyspace got its name, or else when it was
-	// found to lack a base. A restore can then tell that the keyspace existed before its base.
+	// found to need a base. A restore can then tell that the keyspace existed before its base.
 	first, last := now, now
 	if _, known, since := pk.positions.Position(at.Group); !known && since != 0 {
 		first = min(cmp.Or(pk.namedAt(at.Group), since), now)
 	}
-	// A keyspace has had this state since it has lost its name. Dated so, its first base comes
-	// before those of a later keyspace of the name.
+	// A keyspace does not change after it loses its name. Date its first base at that time, so that
+	// it sorts before the bases of the name's next owner.
 	if g, _ := pk.Host.View().FindGroup(at.Group); unchangedSince(&g) != 0 && at.Shipped == 0 {
 		last = min(unchangedSince(&g), now)
 		first = min(first, last)
 	}
 
-	// BaseAt is the time of the keyspace's last base. A base replaces an earlier one only if its
-	// BaseAt is later, or else each round would ship another. But the earlier base may have been
-	// dated by a clock that was ahead. For example, if it has 1000 and now is 900, the new base
-	// gets 1001. The same holds for a base that the audit has found missing.
+	// BaseAt must rise with each base, or else every round would ship another. But the earlier base
+	// may have been dated by a clock that was ahead. For example, if its time is 1000 and now is
+	// 900, the new base gets 1001. The same holds for a base that an audit found missing.
 	if at.BaseAt > now {
 		at.BaseAt++
 	}
@@ -143,10 +137,10 @@ func (pk *packer) baseOf(c mvcc.Capture, at progress.Position, restart bool) (re
 	}, at
 }
 
-// unchangedSince returns a time from which g has not changed any more, in Unix milliseconds, or 0.
+// unchangedSince returns the time at which g stopped changing for good, in Unix milliseconds, or 0.
 func unchangedSince(g *catalog.Group) int64 {
 	if g.Last.Ended == 0 && g.Stage() == stage.Deleting {
-		return time.Unix(g.Until, 0).UnixMilli() // It has lost its name below upgrade level 9.
+		return time.Unix(g.Until, 0).UnixMilli() // It lost its name below upgrade level 9.
 	}
 	return g.Last.Ended
 }

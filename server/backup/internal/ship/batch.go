@@ -24,33 +24,37 @@ import (
 	"flotilla/server/backup/internal/storage"
 )
 
-// Batch is a set of packs that are sorted together. They are downloaded into the temporary file
-// spool, and the offsets of their sections refer to that file. size is the bytes of the packs in
-// the spool, and limit is the most that size may be. count is the number of their sections.
-// toDelete has the keys of the packs to delete at the end. now is the time by which a damaged pack
-// expires.
+// Batch is a set of packs that are sorted together.
 type Batch struct {
-	now          time.Time
-	Limit        int64
+	// Limit is the most bytes that the spool may hold, but the first pack always fits.
+	Limit int64
+	// now is the time against which the age of a damaged pack is measured.
+	now time.Time
+	// Log and reportDamage are told of packs and sections that cannot be read.
 	Log          func(string, ...any)
 	reportDamage func(contents.PieceID)
-	Spool        *os.File
-	size         int64
-	count        int
-	Sections     map[flotilla.GroupID][]records.LocatedSection
-	ToDelete     []string
+
+	// Spool is the temporary file into which the packs are downloaded. It holds size bytes, in
+	// count sections.
+	Spool *os.File
+	size  int64
+	count int
+	// Sections are the intact sections of each group. Their offsets refer to the spool.
+	Sections map[flotilla.GroupID][]records.LocatedSection
+	// ToDelete lists the keys of the packs to delete at the end.
+	ToDelete []string
 	// damaged are the sections that fail their checksums. Each is uploaded as an object of its own,
 	// so that it cannot replace an intact copy, and a restore can report which data is damaged.
 	damaged []records.LocatedSection
 
-	// stored are the objects that the batch has made. mu guards it.
+	// Stored lists the objects that the batch uploaded. mu guards it.
 	mu     sync.Mutex
 	Stored []contents.Piece
 }
 
 // Sort sorts as many of the packs as fit into the batch, and returns the rest. It downloads them,
-// uploads their sections to the folders of the keyspaces, adds the new objects to the inventory
-// (the stored list that saves readers a listing), and only then deletes the packs.
+// uploads their sections to the folders of the keyspaces, adds the new objects to the inventory,
+// and only then deletes the packs.
 func (b *Batch) Sort(
 	ctx context.Context,
 	t *local.Target,
@@ -133,7 +137,8 @@ func (b *Batch) hasRoomFor(o bucket.Object) bool {
 // the bucket for the retention period, so that a restore can report it as damaged.
 func (b *Batch) addPack(ctx context.Context, t *local.Target, o bucket.Object) error {
 	sections, bad, err := b.downloadPack(ctx, t, o)
-	if len(bad) > 0 || errors.Is(err, contents.ErrDamaged) { // The damage may have happened in transit.
+	if len(bad) > 0 || errors.Is(err, contents.ErrDamaged) {
+		// The damage may have happened in transit.
 		sections, bad, err = b.downloadPack(ctx, t, o)
 	}
 	if errors.Is(err, bucket.ErrMissing) { // An earlier coordinator has just sorted the pack.
@@ -150,11 +155,12 @@ func (b *Batch) addPack(ctx context.Context, t *local.Target, o bucket.Object) e
 	if len(bad) > 0 && !pastRetention {
 		err = fmt.Errorf("%w: a section fails its checksum", contents.ErrDamaged)
 	}
-	if errors.Is(err, contents.ErrDamaged) || errors.Is(err, contents.ErrForeign) || errors.Is(err, storage.ErrArchived) {
+	isArchived := errors.Is(err, storage.ErrArchived)
+	if isArchived || errors.Is(err, contents.ErrDamaged) || errors.Is(err, contents.ErrForeign) {
 		b.Log("a pack of the backup cannot be read", "object", o.Key, "error", err)
-		// An archived pack is intact, and may have a base that is still needed. It stays until the
-		// operator has restored it in the bucket.
-		if pastRetention && !errors.Is(err, storage.ErrArchived) {
+		// An archived pack is intact, and may contain a base that is still needed. It stays until
+		// the operator restores it in the bucket.
+		if pastRetention && !isArchived {
 			b.ToDelete = append(b.ToDelete, o.Key)
 		}
 		return nil
@@ -164,8 +170,8 @@ func (b *Batch) addPack(ctx context.Context, t *local.Target, o bucket.Object) e
 
 	for _, s := range sections {
 		if slices.ContainsFunc(bad, func(x records.LocatedSection) bool { return x.Offset == s.Offset }) {
-			// An object's key contains the time Last. Change that time, so that this object's key
-			// differs from that of an intact copy and cannot overwrite it.
+			// An object's key contains the time Last. Change that time, so that this object cannot
+			// overwrite an intact copy.
 			s.Extent.Last++
 			s.Offset += b.size
 			b.damaged = append(b.damaged, s)
@@ -175,20 +181,21 @@ func (b *Batch) addPack(ctx context.Context, t *local.Target, o bucket.Object) e
 		b.Sections[s.Extent.Group] = append(b.Sections[s.Extent.Group], s)
 	}
 
-	b.size = b.size + o.Size
-	b.count = b.count + len(sections)
+	b.size += o.Size
+	b.count += len(sections)
 	b.ToDelete = append(b.ToDelete, o.Key)
 	return nil
 }
 
 // downloadPack downloads a pack to the end of the spool. It returns all sections of the pack, and
-// in bad those that have a wrong checksum.
+// in bad the ones with a wrong checksum.
 func (b *Batch) downloadPack(
 	ctx context.Context,
 	t *local.Target,
 	o bucket.Object,
 ) (sections, bad []records.LocatedSection, err error) {
-	if err := contents.CopyObject(ctx, io.NewOffsetWriter(b.Spool, b.size), contents.RetryingBucket{Bucket: t.Bucket}, o); err != nil {
+	end := io.NewOffsetWriter(b.Spool, b.size)
+	if err := contents.CopyObject(ctx, end, contents.RetryingBucket{Bucket: t.Bucket}, o); err != nil {
 		return nil, nil, err
 	}
 	sections, err = records.ReadIndex(t.TimelineID, o.Size, func(offset, length int64) ([]byte, error) {
@@ -208,7 +215,7 @@ func (b *Batch) Put(ctx context.Context, t *local.Target, run []records.LocatedS
 	e := run[0].Extent
 	if (e.Kind != records.KindBase && e.Kind != records.KindChanges) || catalog.CheckKeyspaceName(e.Name) != nil {
 		// Check the name, because it becomes part of a path.
-		return fmt.Errorf("a pack has a section of kind %d for %.64q", e.Kind, e.Name)
+		return fmt.Errorf("a pack contains an invalid section: kind %d, keyspace %.64q", e.Kind, e.Name)
 	}
 
 	key := contents.ExtentOf(run).Key(t.TimelineID)
@@ -230,6 +237,9 @@ func (b *Batch) Put(ctx context.Context, t *local.Target, run []records.LocatedS
 
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.Stored = append(b.Stored, contents.Piece{Extent: contents.ExtentOf(run), Object: bucket.Object{Key: key, Size: written.N}})
+	b.Stored = append(b.Stored, contents.Piece{
+		Extent: contents.ExtentOf(run),
+		Object: bucket.Object{Key: key, Size: written.N},
+	})
 	return nil
 }

@@ -12,15 +12,14 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// A recovery of group 0 must begin a new timeline of the backup if the folder has a catalog from a
-// log index that the survivors have not reached (see lostAt). The nodes cannot decrypt that
-// catalog, to see whether it differs from theirs. So a catalog must not be saved again at a later
-// index unless it has changed. A new coordinator would do just that, and typically while the nodes
-// are failing one after another.
+// A recovery of group 0 must begin a new timeline if the folder contains a catalog from a log index
+// that the survivors did not reach. The nodes cannot decrypt that catalog to see whether it differs
+// from theirs. So an unchanged catalog must not be saved again at a later index. A new coordinator
+// would do just that, typically while the nodes are failing one after another.
 //
 // Therefore the coordinator stores a digest with each catalog, by which its successor recognizes
 // that there is nothing to save. The digest covers the key of the snapshot, so it matches no later
-// snapshot, such as one that version 0.5 has saved without a digest.
+// snapshot, such as one that version 0.5 saved without a digest.
 
 // catalogDigest returns the digest of view as saved under key. It leaves out what elections and
 // moves of replicas change. A restore places the replicas anew, and adds a margin to the counters.
@@ -47,8 +46,8 @@ func putCatalogDigest(ctx context.Context, t *local.Target, key string, view *ca
 	return contents.PutNamed(ctx, t.Bucket, records.CatalogDigestKey(t.TimelineID), digest)
 }
 
-// FindCatalog returns the newest saved catalog, if its object is known to be intact, and to hold
-// view. It reports false after any error, because saving the catalog again is always safe.
+// FindCatalog returns the newest saved catalog, if it is known to be intact and to equal view. It
+// reports false after any error, because saving the catalog again is always safe.
 func FindCatalog(ctx context.Context, t *local.Target, view *catalog.View) (_ contents.Piece, found bool) {
 	stored, err := contents.Fetch(ctx, t.Bucket, records.CatalogDigestKey(t.TimelineID), 0, sha256.Size)
 	if err != nil {

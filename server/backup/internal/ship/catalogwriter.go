@@ -17,22 +17,23 @@ import (
 )
 
 const (
-	// minDiffedBytes is the size from which a catalog is saved as a diff. A smaller one takes about
-	// as much as a diff does with its share of the anchors.
+	// minDiffedBytes is the size from which a catalog is saved as a diff. A smaller one needs about
+	// as much space as a diff and its share of the anchors.
 	minDiffedBytes = 4 << 10
 )
 
 // CatalogWriter decides whether a catalog is saved whole or as a diff, and uploads it
-// (DESIGN.md#saved-catalogs). catalogparts.go defines the words, and reads what it has written.
+// (DESIGN.md#saved-catalogs). A diff builds on an earlier catalog, its anchor, which is stored
+// twice; the second object is the spare. A whole catalog and the diffs that build on it are a run.
 //
 // Invariants:
-//   - A catalog becomes an anchor only after this process has stored both of its objects, in the
-//     present series. So no diff builds on a failed upload, on what another node has saved, or on
-//     an object for another key.
-//   - A run lasts at most runLength, and the retention keeps each catalog for longer than that. So
-//     no node removes an anchor that is in use, even if it has not seen the diffs.
+//   - A catalog becomes an anchor only after this process stored both of its objects, in the
+//     present series. So no diff builds on a failed upload, on another node's upload, or on an
+//     object that is encrypted to another key.
+//   - A run lasts at most RunLength, and the retention keeps each catalog for longer than that. So
+//     no node removes an anchor that is in use, even if it did not see the diffs.
 //
-// Only the job of group 0 may call put and takeOver. The zero value is ready for use.
+// Only the upload job of group 0 may call Put and takeOver. The zero value is ready for use.
 type CatalogWriter struct {
 	// run is nil if the next catalog must be whole. What it points to never changes.
 	run atomic.Pointer[catalogRun]
@@ -48,8 +49,9 @@ type catalogRun struct {
 	hasDiffs bool
 	// newest is the index of the run's last catalog.
 	newest wire.Index
-	// isClosed says that no further catalog may build on the anchors. Either one is at fault, or
-	// another process has saved them. Only the whole catalog is known then, without its file.
+	// isClosed says that no further catalog may build on the anchors. Either one is missing or
+	// damaged, or another process saved them. In the second case only the whole catalog is known,
+	// without its file.
 	isClosed bool
 }
 
@@ -57,7 +59,7 @@ type catalogRun struct {
 type anchor struct {
 	contents.Piece
 	file []byte
-	// spent is the size of the diffs that have built directly on it.
+	// spent is the total size of the diffs that build directly on this anchor.
 	spent int64
 }
 
@@ -79,9 +81,9 @@ func (run *catalogRun) isOver(t *local.Target, now int64) bool {
 // forget makes the next catalog a whole one.
 func (w *CatalogWriter) forget() { w.run.Store(nil) }
 
-// dueIndex reports whether the catalog must be saved even if it has not changed, and returns the
-// index of the diff that is to be replaced. The newest catalog never expires. If it stayed a diff,
-// its anchors would keep deleted tenants for ever.
+// dueIndex reports whether the catalog must be saved even if it is unchanged, and returns the index
+// of the diff to replace. The newest catalog never expires. If it stayed a diff, its anchors would
+// keep deleted tenants for ever.
 func (w *CatalogWriter) dueIndex(t *local.Target) (_ wire.Index, isDue bool) {
 	if run := w.run.Load(); run != nil && run.hasDiffs && run.isOver(t, time.Now().UnixMilli()) {
 		return run.newest, true
@@ -89,22 +91,24 @@ func (w *CatalogWriter) dueIndex(t *local.Target) (_ wire.Index, isDue bool) {
 	return 0, false
 }
 
-// takeOver notes the run of newest, which an earlier coordinator has saved, so that this one ends
-// it in time. It reports false unless the whole catalog of that run is known to be intact.
+// takeOver adopts the run of newest, which an earlier coordinator saved, in order to end it in
+// time. It reports false unless the whole catalog of that run is known to be intact.
 func (w *CatalogWriter) takeOver(ctx context.Context, t *local.Target, newest contents.Piece) bool {
 	if !newest.IsDiff() {
 		return true
 	}
-	// The job must have time left to save the catalog instead.
+	// Leave the job enough time to save the catalog instead.
 	ctx, cancel := context.WithTimeout(ctx, jobTimeout/2)
 	defer cancel()
 	r := t.Reader()
 	snapshots, err := r.ListPieces(ctx, []string{records.WholeCatalogPrefix(t.TimelineID, newest.From)})
 	if err == nil && len(snapshots) == 0 {
-		// A directory lists nothing for a part of a name.
+		// A directory cannot be listed by a prefix of a file name.
 		snapshots, err = r.FindSnapshots(ctx, wire.MetadataGroup, contents.WholeHistory)
 	}
-	snapshots = slices.DeleteFunc(snapshots, func(p contents.Piece) bool { return p.From != newest.From || p.IsDiff() })
+	snapshots = slices.DeleteFunc(snapshots, func(p contents.Piece) bool {
+		return p.From != newest.From || p.IsDiff()
+	})
 	whole := contents.LastPiece(contents.WithSparesFolded(snapshots))
 	if err != nil || !whole.HasSpare() {
 		return false
@@ -126,7 +130,7 @@ func (w *CatalogWriter) takeOver(ctx context.Context, t *local.Target, newest co
 // the bucket does.
 func (w *CatalogWriter) checkAnchors(ctx context.Context, t *local.Target) (intact bool, _ error) {
 	run := w.run.Load()
-	// Nothing builds on a whole catalog whose run has ended without a diff, so its spare expires.
+	// Nothing builds on a whole catalog whose run ended without a diff, so its spare expires.
 	if !run.belongsTo(t) || (!run.hasDiffs && run.isOver(t, time.Now().UnixMilli())) {
 		return true, nil
 	}
@@ -171,7 +175,12 @@ func (w *CatalogWriter) Put(
 	}
 
 	was := w.run.Load()
-	run := &catalogRun{series: t.Settings.Series, timeline: t.TimelineID, newest: e.To, anchors: was.anchorsFor(ctx, t, e)}
+	run := &catalogRun{
+		series:   t.Settings.Series,
+		timeline: t.TimelineID,
+		newest:   e.To,
+		anchors:  was.anchorsFor(ctx, t, e),
+	}
 	content := file
 	e.From = e.To
 	if len(run.anchors) > 0 {
@@ -213,8 +222,8 @@ func (w *CatalogWriter) Put(
 // anchorsFor returns a copy of the anchors on which the catalog e builds, or none if it must be
 // whole. run may be nil.
 //
-// The diffs of one anchor grow, because each repeats the changes of those before it. So an anchor
-// is replaced once they have cost as much as its two objects.
+// The diffs of one anchor grow, because each repeats the changes of the earlier ones. So an anchor
+// is replaced once its diffs take as much space as its two objects.
 func (run *catalogRun) anchorsFor(ctx context.Context, t *local.Target, e records.Extent) []anchor {
 	if !run.belongsTo(t) || run.isClosed || run.isOver(t, e.Last) {
 		return nil
@@ -222,7 +231,7 @@ func (run *catalogRun) anchorsFor(ctx context.Context, t *local.Target, e record
 	anchors := run.anchors
 	for len(anchors) > 0 {
 		last := anchors[len(anchors)-1]
-		// Readers insist that an anchor has a lower index than its diff.
+		// Readers require an anchor's index to be lower than its diff's.
 		if last.spent < last.Object.Size+last.Spare.Size && last.To < e.To {
 			break
 		}
@@ -242,7 +251,7 @@ func (run *catalogRun) anchorsFor(ctx context.Context, t *local.Target, e record
 	return slices.Clone(anchors)
 }
 
-// diffTo returns the content of the diff that makes file from a. It reads that back first, because
+// diffTo returns the encoded diff that turns a into file. It checks that the diff applies, because
 // nothing else does until somebody needs the backup.
 func (a *anchor) diffTo(l level.Level, file []byte) ([]byte, error) {
 	diff := records.NewCatalogDiff(l, a.file, file)

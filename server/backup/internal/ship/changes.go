@@ -13,27 +13,32 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// EncodeChanges encodes commands as the content of a section. e is the description of that section.
-// If there are any commands, encodeChanges sets e.First and e.Last to the times of the first and
-// the last. appliedPoints record when the local replica applied which commands.
+// EncodeChanges encodes commands as the content of the section that e describes. If there are any
+// commands, it sets e.First and e.Last to the times of the first and the last. appliedPoints record
+// when the local replica applied which commands.
 //
-// The times let a restore stop at a given moment. The time of a change is found in two steps:
+// The times let a restore stop at a given moment. The time of a command is found in two steps:
 //
-//  1. timeOf takes the time that the leader wrote into the command when it proposed it. It takes
+//  1. timesOf takes the time that the leader wrote into the command when it proposed it. It takes
 //     the time at which the local replica applied the command instead, if that is earlier or the
-//     leader wrote no time. A command without a leader's time is no later than the next one.
+//     leader wrote no time.
 //  2. The clocks of successive leaders differ, so the time can go backwards (fall) from one command
-//     to the next. encodeChanges smooths a small fall by repeating the previous time. For example,
+//     to the next. EncodeChanges smooths a small fall by repeating the previous time. For example,
 //     the times 1000, 990 and 1010 are stored as 1000, 1000 and 1010.
 //
-// A fall of more than ordinarySkew (5 s) is kept, so that the extents show that a clock was wrong.
-func EncodeChanges(e *records.Extent, commands []flotilla.Command, appliedPoints []progress.AppliedPoint) (content []byte) {
+// A fall of more than contents.OrdinarySkew (5 s) is kept, so that the extents show that a clock
+// was wrong.
+func EncodeChanges(
+	e *records.Extent,
+	commands []flotilla.Command,
+	appliedPoints []progress.AppliedPoint,
+) (content []byte) {
 	times, previous := timesOf(commands, appliedPoints), records.Change{}
 	for i, command := range commands {
 		c := records.Change{Command: command, Time: times[i]}
-		// Smooth a small fall. If the previous command had no time from its leader, smooth a large
-		// fall too. That command's time only says when the replica applied it, so the fall does not
-		// prove that a clock was wrong.
+		// Smooth a small fall. If the previous command carries no time from its leader, smooth a
+		// large fall too. That command's time only says when the replica applied it, so the fall
+		// does not prove that a clock was wrong.
 		if _, timed := mvccwire.ReadTime(previous.Data); !timed || c.Time >= previous.Time-contents.OrdinarySkew {
 			c.Time = max(c.Time, previous.Time)
 		}
@@ -47,8 +52,9 @@ func EncodeChanges(e *records.Extent, commands []flotilla.Command, appliedPoints
 	return content
 }
 
-// timesOf takes the first step of encodeChanges. A replica that has restarted applies its commands
-// again, long after their time. One without a leader's time would then drag those after it along.
+// timesOf returns the time of each command. A command without a leader's time is dated no later
+// than the next one. A replica that restarts applies its commands again much later, and smoothing
+// would otherwise give that late time to all commands that follow.
 func timesOf(commands []flotilla.Command, appliedPoints []progress.AppliedPoint) []int64 {
 	now, times := time.Now().UnixMilli(), make([]int64, len(commands))
 	for i, command := range slices.Backward(commands) {

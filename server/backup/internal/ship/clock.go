@@ -13,9 +13,9 @@ import (
 )
 
 // The retention deletes objects by their age, so a clock that jumps ahead would delete the whole
-// history. It therefore goes by the slowest clock that any node has seen within the retention
-// period (steward.Clock). That may keep objects longer, and needs no operator once the clocks are
-// right again. Only clocks that go on differing are reported.
+// history. It therefore uses the slowest clock that any node saw within the retention period
+// (steward.Clock). That may keep objects longer, but needs no operator once the clocks are right
+// again. Only clocks that still differ are reported.
 
 const (
 	// maxClockError is the largest difference between clocks that is not reported.
@@ -25,9 +25,9 @@ const (
 	maxLagUnlogged = 12 * time.Hour
 )
 
-// RetentionTime has the two times of one run of the retention.
+// RetentionTime holds the two times of one run of the retention.
 type RetentionTime struct {
-	// Wall dates the markers that the run writes. Objects expire by slowest, which is never later.
+	// Wall dates the markers that the run writes. Objects expire by Slowest, which is never later.
 	Wall, Slowest time.Time
 }
 
@@ -43,14 +43,15 @@ func (r *retention) readClocks(ctx context.Context, t *local.Target) (now Retent
 	readings := local.ClockService.Gather(ctx, r.Host, r.Host.Reached(), local.ClockReading{})
 	own := clock.Now()
 	for _, node := range slices.Sorted(maps.Keys(readings)) {
-		// Slowest may have had no answer from this node.
+		// clock.Slowest may have got no answer from this node.
 		theirs := contents.TimeAt(readings[node].UnixMilli)
 		if theirs.Before(now.Slowest) {
 			now.Slowest = theirs
 		}
 		if difference := own.Sub(theirs).Abs(); difference > maxClockError && differ == nil {
 			differ = fmt.Errorf(
-				"old objects are kept longer, because this node's clock differs from the clock of node %d by %v: set the clocks",
+				"old objects are kept longer, "+
+					"because this node's clock differs from the clock of node %d by %v: set the clocks",
 				node, difference.Round(time.Minute),
 			)
 		}

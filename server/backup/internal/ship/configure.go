@@ -16,19 +16,16 @@ import (
 	"flotilla/server/backup/internal/timeline"
 )
 
-// An operator gives the backup its settings, such as the bucket, the encryption keys and the
-// retention. Every node ships to the bucket, so wrong settings must be found before they are
-// stored. Configure therefore goes through these steps:
+// configurer checks and stores the backup's settings. Every node ships to the location, so wrong
+// settings must be caught before they are stored. That takes these steps:
 //
 //  1. It fills in what is omitted, and checks the limits.
-//  2. It writes a small test object to the bucket, and sends a probe to each node that is up.
+//  2. It writes a small test object to the location, and sends a probe to each node that is up.
 //  3. Each node reads that object, and writes, lists and deletes an object of its own.
-//  4. If all of them succeed, Configure stores the settings in the catalog.
+//  4. If all of them succeed, it stores the settings in the catalog.
 //
-// The command line has compared them with the last settings for that location before (see
-// lastsettings.go). Configure itself asks nobody, and takes a shorter retention as given.
-
-// configurer checks and stores the backup's settings.
+// It accepts a shorter retention without asking. Only the command line first compares the new
+// settings with the location's last ones (lastsettings.go).
 type configurer struct {
 	*local.Node
 	heartbeats *timeline.Heartbeats
@@ -38,23 +35,23 @@ type configurer struct {
 	stopper    *stopper
 }
 
-// Configure starts or changes the backup of the cluster, or ends it if b is zero. The objects in
-// the bucket stay. A duration of 0 keeps its last value for that location, or else its present one,
-// or else gets its default.
+// Configure starts or changes the backup of the cluster, or ends it if b is zero. It deletes no
+// object. A duration of 0 means the last value for that location, or else the present value, or
+// else the default.
 //
-// A series is a run of the backup with one location and one set of encryption keys (Recipients).
-// Each series begins with a new base, which is a full copy, of every keyspace. If b.Series is 0,
-// the present series continues as long as location and keys are unchanged. Any other value asks for
-// a new series. A series in the same folder leaves no gap. b.Continues is ignored.
+// If b.Series is 0, the present series continues as long as the location and the keys are
+// unchanged. Any other value asks for a new series. A new series in the same folder leaves no gap.
 //
-// A timeline is one history of the cluster, and has its own folder in the bucket. b.Life is
-// ignored. The folder is named after the cluster's id, unless that folder holds another history,
-// such as that of a lost cluster with the same id. The cluster then gets a new folder.
+// b.Continues and b.Timeline are ignored. The folder is named after the cluster's id, unless that
+// folder holds another history, such as a lost cluster's with the same id. The cluster then begins
+// a new timeline.
 //
-// Every node that is up must be able to use the bucket, or the error has CodeConflict. So it has
-// for a directory that has lost the cluster's backup, unless b asks for a new series. Wrong
-// settings are CodeBadRequest. The end of the backup is refused with CodeUnsafe unless the backup
-// has all writes that were acknowledged before the call (see ForceStop).
+// The errors are:
+//   - CodeBadRequest for invalid settings.
+//   - CodeConflict if a node that is up cannot use the location, or if a directory no longer
+//     contains the cluster's backup and b asks for no new series.
+//   - CodeUnsafe if b is zero, and the backup is not confirmed to contain all writes that were
+//     acknowledged before the call (see ForceStop).
 func (c *configurer) Configure(ctx context.Context, b catalog.Backup) error {
 	if b.IsZero() {
 		return c.stopper.stopAfter(ctx, c.stopper.awaitAllShipped)
@@ -99,8 +96,7 @@ func (c *configurer) Configure(ctx context.Context, b catalog.Backup) error {
 			Detail: fmt.Sprintf("the backup settings were not changed: %v", err),
 		}
 	}
-	// If the series continues, ask the nodes for an audit once the new settings are stored. An
-	// audit checks that the bucket has all that was uploaded.
+	// If the series continues, ask for an audit once the new settings are stored.
 	if b.Series == was.Series {
 		defer c.audits.request(ctx, b.Series)
 	}
@@ -108,7 +104,12 @@ func (c *configurer) Configure(ctx context.Context, b catalog.Backup) error {
 }
 
 // settingsBefore returns the present settings, which are about to be replaced by next.
-func settingsBefore(ctx context.Context, n *local.Node, beats *timeline.Heartbeats, next catalog.Backup) (catalog.Backup, error) {
+func settingsBefore(
+	ctx context.Context,
+	n *local.Node,
+	beats *timeline.Heartbeats,
+	next catalog.Backup,
+) (catalog.Backup, error) {
 	if err := inside.CatchUp(ctx, n.Host, catalogsync.ModeOf(ctx)); err != nil {
 		return catalog.Backup{}, err
 	}
@@ -124,13 +125,14 @@ func settingsBefore(ctx context.Context, n *local.Node, beats *timeline.Heartbea
 func completeSettings(b, was catalog.Backup) catalog.Backup {
 	b.KeepSeconds = cmp.Or(b.KeepSeconds, int64(local.DefaultKeep.Seconds()))
 	b.EverySeconds = cmp.Or(b.EverySeconds, int64(local.DefaultEvery.Seconds()))
-	// b.Life names the folder. Keep it while the location stays the same. Otherwise clear it, and
-	// takeLocation chooses the folder.
+	// b.Timeline names the folder. Keep it while the location stays the same. Otherwise clear it,
+	// and takeLocation chooses the folder.
 	b.Timeline = ""
 	if contents.IsAt(was, b.To, b.Endpoint) {
 		b.Timeline = was.Timeline
 	}
-	// Another spelling begins a series too. takeLocation lets it continue the present one.
+	// Another spelling of the location begins a series too. takeLocation lets it continue the
+	// present one.
 	isSpelledAlike := b.To == was.To && b.Endpoint == was.Endpoint
 	if b.Series == 0 && isSpelledAlike && slices.Equal(b.Recipients, was.Recipients) {
 		b.Series, b.Continues = was.Series, was.Continues
@@ -140,8 +142,7 @@ func completeSettings(b, was catalog.Backup) catalog.Backup {
 	return b
 }
 
-// onlyShortens reports whether b has a shorter retention than was, and is otherwise equal to it. A
-// difference in the interval is ignored.
+// onlyShortens reports whether b equals was, except for a shorter retention and any interval.
 func onlyShortens(was, b catalog.Backup) bool {
 	shorter := b.KeepSeconds < was.KeepSeconds
 	b.KeepSeconds = was.KeepSeconds
@@ -154,7 +155,8 @@ func checkLimits(b catalog.Backup) error {
 		return int64(minimum.Seconds()) <= seconds && seconds <= int64(local.MaxKeep.Seconds())
 	}
 	if !within(b.KeepSeconds, local.MinKeep) || !within(b.EverySeconds, local.MinEvery) {
-		return fmt.Errorf("the retention must be from %v to ten years, and the interval from %v", local.MinKeep, local.MinEvery)
+		return fmt.Errorf("the retention must be at least %v, the interval at least %v, and both at most ten years",
+			local.MinKeep, local.MinEvery)
 	}
 	if _, err := catalog.Encode(catalog.SetBackup{Backup: b}); err != nil {
 		return fmt.Errorf("a setting is too long, or there are over %d keys", catalog.MaxRecipients)

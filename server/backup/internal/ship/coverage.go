@@ -18,29 +18,33 @@ type coverage struct {
 	saver     *snapshotSaver
 }
 
-// hasShipped reports whether the backup at its present location has all that it is to have of a
-// keyspace, up to index. It goes by the node's memory, and confirmStored asks the location.
+// hasShipped reports whether a keyspace is shipped up to index at the present location, and needs
+// no other upload. It answers from memory, whereas lastLooks.confirmStored asks the location.
 func (c *coverage) hasShipped(id flotilla.GroupID, index flotilla.Index) bool {
 	c.positions.SyncSeries()
 	g, _ := c.Host.View().FindGroup(id)
 	at, known, _ := c.positions.Position(id)
 	if !known {
-		// Only the successor of an unfinished restore has nothing that the backup should have.
+		// Only the successor of an unfinished restore needs no backup.
 		return g.Stage().AwaitsName()
 	}
 	return !c.forks.IsUnverified(id) && c.isFullyShipped(id, &g, at, index)
 }
 
 // isFullyShipped reports whether the position at covers all commands up to index, and nothing else
-// is due. A new name or a new series (isMissingBase) calls for a base, and an audit may call for a
-// refill.
-func (c *coverage) isFullyShipped(id flotilla.GroupID, g *catalog.Group, at progress.Position, index flotilla.Index) bool {
+// is due. A new name or a new series calls for a base, and an audit may call for a refill.
+func (c *coverage) isFullyShipped(
+	id flotilla.GroupID,
+	g *catalog.Group,
+	at progress.Position,
+	index flotilla.Index,
+) bool {
 	needsBase := renamed(g, at) || at.IsMissingBase()
 	return index <= at.Index && !needsBase && !c.audits.of(id).asksForWork()
 }
 
-// savedRow returns the row of keyspace id in the last catalog that this node has saved, or zero.
-// That must be at the present location, and no audit may have found it missing.
+// savedRow returns the row of keyspace id in the last catalog that this node saved at the present
+// location. It returns zero if there is none, or if an audit found that catalog missing.
 func (c *coverage) savedRow(id flotilla.GroupID) catalog.Group {
 	saved := c.saver.lastCatalogOf(c.positions.SyncSeries())
 	if saved == nil || c.audits.of(wire.MetadataGroup).Baseless {

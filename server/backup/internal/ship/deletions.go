@@ -26,9 +26,9 @@ import (
 
 // A deletion waits for the backup (server/keyspaces/DESIGN.md#deletion-and-expiry). The keyspace
 // first only loses its name, and is then at the stage Deleting. The rounds ship it like any other,
-// under its former name. The steward discards it once BackupLag finds nothing lacking. If that
+// under its former name. The steward discards it once BackupLag finds nothing missing. If that
 // takes long, finishDeletions asks the steward again. All of that follows from the catalog, so it
-// goes on after a restart, at another leader, and at another location.
+// continues after a restart, at another leader, and at another location.
 
 // finishTimeout bounds one attempt to discard a deleted keyspace.
 const finishTimeout = 10 * time.Second
@@ -38,19 +38,19 @@ var lagService = peerrpc.NewService("backup.lag", peerrpc.GroupID, peerrpc.Recor
 
 // replicaLag is the reply of lagService.
 type replicaLag struct {
-	// InService says that the node has a replica that works. Confirmed says that this leads, and
-	// has every command that was acknowledged before the call.
+	// InService says that the node's replica works. Confirmed says that it leads, and has applied
+	// every command that was acknowledged before the call.
 	InService, Confirmed bool
-	// Lags says that the backup lacks some of the replica's commands, and Failing that the node's
-	// uploads fail.
+	// Lags says that some of the replica's commands are missing from the backup, and Failing that
+	// the node's uploads fail.
 	Lags, Failing bool
-	// Unused holds a location in the record, and is false.
+	// Unused is always false. It keeps the offsets of the later fields in the record.
 	Unused bool
-	// Shipped is the revision that the backup has, or 0 if it has nothing. Latest is the replica's.
+	// Shipped is the backup's revision, or 0 if nothing is shipped. Latest is the replica's.
 	Shipped, Latest int64
 }
 
-// describe names the changes that the backup lacks, or returns "".
+// describe names the changes that are missing from the backup, or returns "".
 func (r replicaLag) describe() string {
 	switch {
 	case !r.Lags:
@@ -63,8 +63,21 @@ func (r replicaLag) describe() string {
 	return "the last changes"
 }
 
-// BackupLag asks the members of a keyspace what the backup lacks of it. The leader first tries to
-// ship that.
+// deletions makes the deletion of a keyspace wait until the backup contains its last changes.
+type deletions struct {
+	*local.Node
+	positions  *progress.Positions
+	coverage   *coverage
+	uploadJobs *uploadJobs
+	looks      *lastLooks
+	trigger    *roundTrigger
+
+	// late names the keyspaces that this node saw waiting for LateAfter.
+	late atomic.Pointer[[]string]
+}
+
+// BackupLag asks the members of a keyspace which of its changes are missing from the backup. The
+// leader first tries to ship them.
 func (d *deletions) BackupLag(ctx context.Context, id flotilla.GroupID) (lag keyspaces.BackupLag) {
 	g, _ := d.Host.View().FindGroup(id)
 	if d.positions.SyncSeries() == 0 || g.Name == "" {
@@ -84,7 +97,7 @@ func (d *deletions) BackupLag(ctx context.Context, id flotilla.GroupID) (lag key
 	lag = d.lagOfCommands(ctx, &g)
 	saving.Wait()
 	if isMissingRow && lag.Lacks == "" {
-		lag.Lacks = isMissingCatalog
+		lag.Lacks = missingCatalog
 		lag.Failing = lag.Failing || failsRow
 	}
 	return lag
@@ -138,30 +151,18 @@ func (d *deletions) serveLag(ctx context.Context, _ flotilla.NodeID, id flotilla
 	}
 
 	at, known, since := d.positions.Position(id)
-	// A follower nearly always has commands that its leader is just about to ship.
-	isLeadersTurn := r.Leader != wire.NoNode && !d.Leads(id) && time.Since(contents.TimeAt(since)) < local.FollowerCheckAfter
+	// A follower is nearly always ahead by a few commands that its leader is about to ship.
+	follows := r.Leader != wire.NoNode && !d.Leads(id)
+	isLeadersTurn := follows && time.Since(contents.TimeAt(since)) < local.FollowerCheckAfter
 	lag.Lags = !d.coverage.hasShipped(id, index) && !isLeadersTurn
 	lag.Failing = d.WorkErrors.First(local.WorkShipping, local.WorkBases) != ""
 	if lag.Confirmed && known && !lag.Lags {
 		err := d.looks.confirmStored(ctx, at)
 		lag.Lags = err != nil
-		lag.Failing = lag.Failing || (err != nil && err != errLookPending && err != errMissingAtLocation)
+		lag.Failing = lag.Failing || isLookFailure(err)
 	}
 	lag.Shipped, lag.Latest = at.Revision, revision
 	return lag, nil
-}
-
-// deletions is what a node knows of the deletions that await the backup.
-type deletions struct {
-	*local.Node
-	positions  *progress.Positions
-	coverage   *coverage
-	uploadJobs *uploadJobs
-	looks      *lastLooks
-	trigger    *roundTrigger
-
-	// late has the names of the keyspaces that this node has seen waiting for lateAfter.
-	late atomic.Pointer[[]string]
 }
 
 // finishDeletions discards the deleted keyspaces once they are shipped, and notes which ones wait
@@ -190,7 +191,7 @@ func (d *deletions) finishDeletions() {
 }
 
 // discardIfShipped discards the deleted keyspace g if this node is the one to do so, and reports
-// whether it has. It wakes no keyspace while the backup lags.
+// whether it did. It wakes no keyspace while the backup lags.
 func (d *deletions) discardIfShipped(g *catalog.Group) bool {
 	defer d.Guard.Recover(g.ID, local.PanicLabel, nil)
 	m := d.Keyspaces.Store().Lookup(g.ID)
@@ -203,7 +204,7 @@ func (d *deletions) discardIfShipped(g *catalog.Group) bool {
 	if index, _ := m.Latest(); !d.coverage.hasShipped(g.ID, index) {
 		return false
 	}
-	if lacks, _ := d.isMissingRow(d.Ctx, g.ID); lacks {
+	if missing, _ := d.isMissingRow(d.Ctx, g.ID); missing {
 		return false
 	}
 
@@ -231,11 +232,11 @@ func (d *deletions) findings(view *catalog.View) []protocol.Finding {
 		return nil
 	}
 
-	next := "let the backup catch up, or choose another destination with `flotilla backup configure`"
+	next := "let the backup catch up, or choose another location with `flotilla backup configure`"
 	if view.Backup().IsZero() {
 		next = "the backup is stopped, so start it again with `flotilla backup configure`"
 	}
 	return []protocol.Finding{emit.Finding(findings.DeletionWaits,
-		phrase.Of("the backup lacks the last changes of the deleted %s", phrase.Keyspaces(names)),
+		phrase.Of("the backup is missing the last changes of the deleted %s", phrase.Keyspaces(names)),
 		phrase.Next("let_backup_catch_up", next+"; the nodes keep the data until it is uploaded"))}
 }

@@ -9,7 +9,7 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// expirySearch collects the results of expiredPieces. Its times are in milliseconds.
+// expirySearch collects the results of ExpiredPieces. Its times are in milliseconds.
 type expirySearch struct {
 	now, keep int64
 	expired   []contents.Piece
@@ -17,13 +17,14 @@ type expirySearch struct {
 }
 
 // ExpiredPieces returns the pieces that can be deleted at the time now, in the order in which to
-// delete them. due is when more pieces will expire, or 0 for never. The rules are:
+// delete them. keep is the retention period, and due is when more pieces will expire, or 0 for
+// never. The rules are:
 //   - A keyspace keeps its last base from before now-keep, and everything that follows that base.
-//   - A deleted group follows the same rules until keep has passed since its end marker. Then all
-//     of its pieces expire.
+//   - A deleted group follows the same rules until its end marker is older than keep. Then all of
+//     its pieces expire.
 //   - The catalog keeps each snapshot that was the newest at some time within keep. Only that one
-//     has the settings of its time, and perhaps the last trusted CAs of a deleted keyspace. It also
-//     keeps those that they build on (see keepAnchors).
+//     contains the settings of its time, and perhaps the last trusted CAs of a deleted keyspace. It
+//     also keeps their anchors (contents.KeepAnchors).
 //   - Any other group keeps its newest snapshot, and the last one of each day within keep.
 func ExpiredPieces(history *contents.History, deleted bool, now, keep int64) (expired []contents.Piece, due int64) {
 	x := expirySearch{now: now, keep: keep}
@@ -31,8 +32,8 @@ func ExpiredPieces(history *contents.History, deleted bool, now, keep int64) (ex
 	for _, p := range endMarkers {
 		x.dueAt(p.Last + keep)
 		if deleted && p.Last+keep <= now {
-			// Everything has expired. The end marker goes last, so that an interrupted deletion
-			// still finds it.
+			// The end marker is deleted last, so that the next pass still finds it after an
+			// interruption.
 			isEndMarker := func(p contents.Piece) bool { return p.Kind == records.KindEnded }
 			others := slices.DeleteFunc(slices.Clone(history.Pieces), isEndMarker)
 			return slices.Concat(others, endMarkers), 0
@@ -52,12 +53,11 @@ func (x *expirySearch) dueAt(at int64) {
 
 // addSnapshots finds the expired snapshots of a group that is not a keyspace.
 func (x *expirySearch) addSnapshots(history *contents.History) {
-	// A deleted keyspace stays for keep after its end marker was written, and the last catalog that
-	// describes it must stay as long. But the marker is written some time after the deletion. The
-	// backup's maintenance must first sort the uploads into the groups' folders, and then run
-	// applyRetention. That takes less than half of keep, and at most a few hours. markDelay is an
-	// upper bound on this delay. It leaves time for a run of diffs, which expires as one, so that
-	// no catalog stays for more than twice keep after it was replaced.
+	// A deleted keyspace stays for keep after its end marker is written, and the last catalog that
+	// describes it must stay as long. But the marker is written only after the next sorting and the
+	// next pass of the retention. That takes less than half of keep, and at most a few hours.
+	// markDelay is an upper bound on this delay. It leaves time for a run of diffs, which expires
+	// as one, so that no catalog stays for more than twice keep after it was replaced.
 	markDelay := min(x.keep-RunLength(time.Duration(x.keep)*time.Millisecond).Milliseconds(), contents.DayMillis)
 	snapshots := history.OfKind(records.KindSnapshot)
 	expired := make([]bool, len(snapshots))
@@ -113,7 +113,7 @@ func (x *expirySearch) addBasesAndChanges(history *contents.History) {
 
 // isBackdated reports whether a base is dated clearly before a piece that precedes it in the log.
 // The clock was behind when the base was taken, so the base may really be recent. If the other
-// piece is dated in the future, that piece has the wrong time instead.
+// piece is dated in the future, its time is the wrong one instead.
 func isBackdated(history *contents.History, base contents.Piece, now int64) bool {
 	return slices.ContainsFunc(history.Pieces, func(p contents.Piece) bool {
 		precedes := p.To <= base.To && (p.Kind == records.KindChanges || p.Kind == records.KindBase)

@@ -13,7 +13,8 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// watchGone is the coordinator's search for the other traces of gone nodes.
+// watchGone looks for uploads of gone nodes other than packs: mixed histories and catalogs. A gone
+// node is one that a recovery gave up, but that may still run.
 func (mt *maintenance) watchGone(view *catalog.View) {
 	if len(view.Recovery().Gone) == 0 || !mt.gone.AreMarked() {
 		return
@@ -27,10 +28,10 @@ func (mt *maintenance) watchGone(view *catalog.View) {
 	}
 }
 
-// checkCatalogsOfGone records a fork if the folder has a catalog that group 0 has not reached. Gone
-// nodes that are a majority of the old group 0 can change their catalog without shipping a pack,
-// and a restore would take that catalog for the newest. If group 0 has reached all catalogs, it is
-// enough that the survivors' own is the last.
+// checkCatalogsOfGone records a fork if the folder contains a catalog from an index that group 0
+// has not reached. Gone nodes that are a majority of the old group 0 can change their catalog
+// without shipping a pack, and a restore would take that catalog for the newest. If no catalog is
+// ahead, it is enough that the survivors' own is the last.
 //
 // The catalogs from before a recovery are never ahead, because the folder is reconciled first.
 func (mt *maintenance) checkCatalogsOfGone(ctx context.Context, t *local.Target) error {
@@ -50,7 +51,8 @@ func (mt *maintenance) checkCatalogsOfGone(ctx context.Context, t *local.Target)
 	// This node may have been deposed. So it catches up before it concludes anything.
 	ctx, cancel := context.WithTimeout(ctx, contents.ShipInterval)
 	defer cancel()
-	if err := inside.CatchUp(ctx, mt.Host, catalogsync.ModeOf(ctx)); err == nil && slices.ContainsFunc(catalogs, isAhead) {
+	caughtUp := inside.CatchUp(ctx, mt.Host, catalogsync.ModeOf(ctx)) == nil
+	if caughtUp && slices.ContainsFunc(catalogs, isAhead) {
 		mt.forks.NoteFork(t.Settings, "a node that was given up has saved its catalog")
 	}
 	return nil
@@ -74,8 +76,8 @@ func listCatalogs(ctx context.Context, t *local.Target) ([]records.Extent, error
 }
 
 // keepOwnCatalogNewest makes the next round check the newest saved catalog, if the last of catalogs
-// is not the one that the survivors have saved last. The round saves theirs again unless the two
-// are equal (see saveCatalog).
+// is not the one that the survivors saved last. The round saves theirs again unless the two are
+// equal (see saveCatalog).
 //
 // The time identifies the survivors' catalog, because the index in its key is below the saved
 // position. If the new key still sorts too early (see catalogIndex), the next search repeats this.
@@ -85,6 +87,6 @@ func (mt *maintenance) keepOwnCatalogNewest(catalogs []records.Extent) {
 	}
 	saved, _, _ := mt.positions.Position(wire.MetadataGroup)
 	if slices.MaxFunc(catalogs, contents.CompareExtents).Last != saved.Shipped {
-		mt.saver.setLastCatalog(nil, 0)
+		mt.saver.forgetLastCatalog()
 	}
 }

@@ -19,23 +19,29 @@ import (
 
 // A position only says what was once uploaded. The location may have lost that since the last
 // audit, as when a share is replaced by a stale copy. So the leader takes a last look at the
-// location before a keyspace is deleted or discarded, and before the backup stops. That is an audit
-// of one group: it lists the packs and the folder of one name, and reads only those indexes of
-// packs that the node does not have yet.
+// location before a keyspace is deleted or discarded, and before the backup stops. A look is an
+// audit of one group: it lists the packs and the folder of one name, and reads only the pack
+// indexes that the node has not cached.
 
 const (
-	// lookTimeout bounds one look. A look at a slow bucket outlasts the call that has begun it, and
-	// its result serves one later call within lookValidity.
+	// lookTimeout bounds one look. A look at a slow bucket outlasts the call that began it, and its
+	// result serves one later call within lookValidity.
 	lookTimeout  = 5 * time.Minute
 	lookValidity = 3 * contents.ShipInterval
 )
 
 var (
-	errLookPending       = errors.New("the bucket has yet to answer")
+	errLookPending       = errors.New("the bucket has not answered yet")
 	errMissingAtLocation = errors.New("the bucket has lost objects")
 )
 
-// lastLooks has the looks that run, and those whose result nobody has taken.
+// isLookFailure reports whether err, a result of confirmStored, means that the location cannot be
+// used. A look that is slow, or that finds objects missing, calls only for another try.
+func isLookFailure(err error) bool {
+	return err != nil && err != errLookPending && err != errMissingAtLocation
+}
+
+// lastLooks holds the running looks, and the finished ones whose result nobody took yet.
 type lastLooks struct {
 	*local.Node
 	positions *progress.Positions
@@ -55,7 +61,7 @@ type lookID struct {
 	index  flotilla.Index
 }
 
-// lastLook is one look. Its other fields are set before done is closed, under lastLooks.mu.
+// lastLook is one look. Its result is set under lastLooks.mu, before done is closed.
 type lastLook struct {
 	done    chan struct{}
 	err     error
@@ -67,7 +73,7 @@ type lastLook struct {
 // sharedPacks lets concurrent looks list the packs once for all of them. A mass deletion would
 // otherwise list them for each keyspace, while it adds more and more of them.
 type sharedPacks struct {
-	// begun counts the listings. turn has a token during one, and guards last.
+	// begun counts the listings. turn holds a token during one, and guards last.
 	begun atomic.Uint64
 	turn  chan struct{}
 	last  *packListing
@@ -83,8 +89,8 @@ type packListing struct {
 	err    error
 }
 
-// current returns a listing that has begun after the call, and makes one with list if need be. An
-// earlier one could lack the keyspace's last pack, or show one that the location has lost since.
+// current returns a listing that began after the call, and makes one with list if need be. An
+// earlier one could miss the keyspace's last pack, or show one that the location lost since.
 func (p *sharedPacks) current(ctx context.Context, list func() packListing) *packListing {
 	tooEarly := p.begun.Load()
 	select {
@@ -101,8 +107,8 @@ func (p *sharedPacks) current(ctx context.Context, list func() packListing) *pac
 	return p.last
 }
 
-// confirmStored returns nil if the location has all that a restore of the group's position needs.
-// It returns errLookPending if it cannot tell within shipNowTimeout.
+// confirmStored returns nil if the location contains all that a restore of the group's position
+// needs. It returns errLookPending if it cannot tell within local.ShipNowTimeout.
 func (l *lastLooks) confirmStored(ctx context.Context, at progress.Position) error {
 	id := lookID{l.positions.SyncSeries(), at.Group, at.Index}
 	look := l.beginLook(id, at)
@@ -155,8 +161,8 @@ func (l *lastLooks) beginLook(id lookID, at progress.Position) *lastLook {
 	return look
 }
 
-// lookAt compares the stored history of a group with its position. If something is missing, it has
-// that shipped again, and asks for an audit of the other groups.
+// lookAt compares the stored history of a group with its position. If something is missing, it
+// schedules a refill, and asks for an audit of the other groups.
 func (l *lastLooks) lookAt(series uint64, at progress.Position, packs *sharedPacks) error {
 	ctx, cancel := context.WithTimeout(l.Ctx, lookTimeout)
 	defer cancel()
@@ -178,7 +184,7 @@ func (l *lastLooks) lookAt(series uint64, at progress.Position, packs *sharedPac
 		// A restore also needs the objects by which it finds the folder, and the catalogs on which
 		// the newest one builds.
 		_, registerErr := l.registry.Register(ctx, t.WithCheck(l.gate.CheckMayWrite))
-		isIntact, err := l.saver.catalogs.checkAnchors(ctx, t)
+		isIntact, err := l.saver.checkAnchors(ctx, t)
 		if err := errors.Join(registerErr, err); err != nil {
 			return err
 		}
@@ -195,9 +201,14 @@ func (l *lastLooks) lookAt(series uint64, at progress.Position, packs *sharedPac
 	return errMissingAtLocation
 }
 
-// listStored returns what the location has of the group of at. Of a group that is not a keyspace,
-// that is only its newest snapshot.
-func (l *lastLooks) listStored(ctx context.Context, t *local.Target, at progress.Position, packs *sharedPacks) (*contents.History, error) {
+// listStored returns the stored pieces of the group of at. For a group that is not a keyspace, it
+// returns only the newest snapshot.
+func (l *lastLooks) listStored(
+	ctx context.Context,
+	t *local.Target,
+	at progress.Position,
+	packs *sharedPacks,
+) (*contents.History, error) {
 	if at.Name == "" {
 		newest, found, err := t.Reader().NewestSnapshot(ctx, at.Group)
 		if !found {
@@ -207,7 +218,7 @@ func (l *lastLooks) listStored(ctx context.Context, t *local.Target, at progress
 	}
 
 	listed := packs.current(ctx, func() packListing {
-		// The listing also serves later looks, so it does not end with this one's time.
+		// The listing also serves later looks, so it gets its own timeout.
 		ctx, cancel := context.WithTimeout(l.Ctx, lookTimeout)
 		defer cancel()
 		r := t.Reader()
@@ -219,7 +230,7 @@ func (l *lastLooks) listStored(ctx context.Context, t *local.Target, at progress
 		return nil, listed.err
 	}
 
-	// A reader is not safe for concurrent use, and the one that has listed may be closed by now.
+	// A reader is not safe for concurrent use, and the one that listed may be closed by now.
 	r, history := t.Reader(), &contents.History{}
 	r.SortedUpTo, r.Packs, r.Unreadable = listed.reader.SortedUpTo, listed.reader.Packs, listed.reader.Unreadable
 	err := r.EachWithPacks(ctx, at.Name, contents.WholeHistory, listed.packs, func(found *contents.History) error {

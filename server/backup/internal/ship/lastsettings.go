@@ -22,14 +22,15 @@ import (
 	"flotilla/server/backup/internal/timeline"
 )
 
-// New settings can expire a year of history, or end the encryption. So `backup configure` compares
-// them with the last settings for its location, and takes from those what the operator has omitted.
+// HandleShowLastSettings returns the last settings for the location that q names. New settings can
+// expire a year of history, or end the encryption. So `backup configure` compares them with the
+// last ones, and takes from those what the operator omitted.
 //
-// A location is known by what it has: it lists the series that have gone there. That holds under
-// any name and in a copy, and it is how chooseFolder finds the history that the retention will then
-// act on. The settings of such a series are in the catalog. If that has forgotten them, the last
-// catalog that was saved at the location has them. Only a location that shows nothing goes by its
-// name.
+// A location is recognized by its contents, which list the series that were stored there. That
+// works under any name and in a copy, and it is how Registry.ChooseFolder finds the history on
+// which the retention will then act. The settings of such a series come from the catalog, or else
+// from the last catalog that was saved at the location. Only a location that shows nothing is
+// recognized by its name.
 
 func (c *configurer) HandleShowLastSettings(ctx context.Context, q ops.BackupLocation) (ops.LastSettings, error) {
 	if err := inside.CatchUp(ctx, c.Host, catalogsync.ModeOf(ctx)); err != nil {
@@ -41,7 +42,7 @@ func (c *configurer) HandleShowLastSettings(ctx context.Context, q ops.BackupLoc
 	inherited := carry.MissingBackup(view)
 	last.LatestWasEncrypted = latest.Encrypted || len(inherited.Recipients) > 0
 	if last.IsInherited && last.KeepSeconds == 0 {
-		// The catalogs that the lost cluster has saved there are encrypted.
+		// The catalogs that the lost cluster saved there are encrypted.
 		last.KeepSeconds, last.EverySeconds = inherited.KeepSeconds, inherited.EverySeconds
 	}
 	return last, err
@@ -60,14 +61,19 @@ func (c *configurer) fillInOmitted(ctx context.Context, b, was catalog.Backup) (
 }
 
 // lastSettingsFor returns the last settings for the location that q names.
-func (c *configurer) lastSettingsFor(ctx context.Context, view *catalog.View, q ops.BackupLocation) (ops.LastSettings, error) {
-	byName, isRemembered := lastRemembered(view, func(b catalog.Backup) bool { return contents.IsAt(b, q.URL, q.Endpoint) })
-	if contents.IsAt(view.Backup(), q.URL, q.Endpoint) {
+func (c *configurer) lastSettingsFor(
+	ctx context.Context,
+	view *catalog.View,
+	q ops.BackupLocation,
+) (ops.LastSettings, error) {
+	isThere := func(b catalog.Backup) bool { return contents.IsAt(b, q.URL, q.Endpoint) }
+	byName, isRemembered := lastRemembered(view, isThere)
+	if isThere(view.Backup()) {
 		byName.IsPresent, byName.GoesOn = true, true
 		return byName, nil
 	}
 
-	// The function may outlast readLocation, so it hands its result over through a channel.
+	// look may outlast ReadLocation, so it hands its result over through a channel.
 	found := make(chan ops.LastSettings, 1)
 	look := func(ctx context.Context, t *local.Target, timelines map[wire.ClusterID]contents.FoundTimeline) error {
 		found <- cmp.Or(c.lastSettingsAt(ctx, t, timelines), byName)
@@ -79,19 +85,23 @@ func (c *configurer) lastSettingsFor(ctx context.Context, view *catalog.View, q 
 	case err == nil:
 		return <-found, nil
 	case errors.Is(err, bucket.ErrLocation):
-		return ops.LastSettings{}, nil // Configure refuses such a place, and says why.
+		return ops.LastSettings{}, nil // Configure refuses such a location, and says why.
 	case errors.Is(err, storage.ErrEmpty) || errors.Is(err, fs.ErrNotExist):
 		return byName, nil
 	case isRemembered:
-		byName.GoesOn = true // The place may answer again when it is configured.
+		byName.GoesOn = true // The location may answer again when it is configured.
 		return byName, nil
 	}
 	return ops.LastSettings{}, &wire.Error{Code: wire.CodeConflict, Detail: err.Error()}
 }
 
-// lastSettingsAt returns the last settings for the location t, which has those timelines. They are
-// zero if none of those concerns this cluster.
-func (c *configurer) lastSettingsAt(ctx context.Context, t *local.Target, timelines map[wire.ClusterID]contents.FoundTimeline) ops.LastSettings {
+// lastSettingsAt returns the last settings for the location t, which contains timelines. They are
+// zero if none of the timelines concerns this cluster.
+func (c *configurer) lastSettingsAt(
+	ctx context.Context,
+	t *local.Target,
+	timelines map[wire.ClusterID]contents.FoundTimeline,
+) ops.LastSettings {
 	timeline, goesOn := c.registry.FindOwnTimeline(ctx, timelines)
 	if !goesOn {
 		timeline = c.lastNamesake(ctx, t, timelines)
@@ -135,9 +145,13 @@ func lastRemembered(view *catalog.View, matches func(catalog.Backup) bool) (_ op
 	return ops.LastSettings{}, false
 }
 
-// lastNamesake returns the timeline with the latest series among those of this cluster's id or
-// name, or none. A cluster that is restored keeps only its name.
-func (c *configurer) lastNamesake(ctx context.Context, t *local.Target, timelines map[wire.ClusterID]contents.FoundTimeline) (last contents.FoundTimeline) {
+// lastNamesake returns the timeline with the latest series among the ones with this cluster's id or
+// name, or zero. A restored cluster keeps only its name.
+func (c *configurer) lastNamesake(
+	ctx context.Context,
+	t *local.Target,
+	timelines map[wire.ClusterID]contents.FoundTimeline,
+) (last contents.FoundTimeline) {
 	name := c.Host.View().Identity.ClusterName
 	for _, timeline := range timelines {
 		isLater := timeline.Latest.Time > last.Latest.Time
@@ -149,8 +163,8 @@ func (c *configurer) lastNamesake(ctx context.Context, t *local.Target, timeline
 }
 
 // savedSettings returns the settings in the last catalog that was saved in a timeline. The nodes
-// have no private key, so an encrypted catalog shows only that it is encrypted. One that is missing
-// or damaged leaves all unknown, and must not stop the command that would repair it.
+// hold no private key, so an encrypted catalog shows only that it is encrypted. A missing or
+// damaged one yields zero and no error, because it must not stop the command that would repair it.
 func savedSettings(ctx context.Context, b bucket.Bucket, timeline wire.ClusterID) ops.LastSettings {
 	r := contents.NewReader(b, timeline)
 	newest, found, err := r.NewestSnapshot(ctx, wire.MetadataGroup)
@@ -164,8 +178,8 @@ func savedSettings(ctx context.Context, b bucket.Bucket, timeline wire.ClusterID
 	return ops.LastSettingsOf(saved.Backup())
 }
 
-// isCopy tells a copy from another name, for two locations that have the same series. It writes
-// nothing, so it takes a bucket with the same name and prefix at another endpoint for the same one.
+// isCopy reports whether two locations with the same series are copies, and not two names for one
+// location. It writes nothing, so it cannot tell apart buckets that differ only in their endpoint.
 func isCopy(a, b catalog.Backup) bool {
 	if bucket.IsS3(a.To) || bucket.IsS3(b.To) {
 		return !contents.IsAt(a, b.To, a.Endpoint)

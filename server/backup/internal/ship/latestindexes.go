@@ -23,13 +23,10 @@ type replicaProgress struct {
 	Leads          bool
 }
 
-var (
-	// progressService asks a node how far its keyspace replicas have committed and applied.
-	progressService = peerrpc.NewService("backup.standing", peerrpc.Empty, peerrpc.Record[progressReply](&local.Codec))
-	// auditService tells a node what an audit has found.
-	auditService = peerrpc.NewService("backup.audit", peerrpc.Record[auditMessage](&local.Codec), peerrpc.Empty)
-)
+// progressService asks a node for the commit index and the last command of its keyspace replicas.
+var progressService = peerrpc.NewService("backup.standing", peerrpc.Empty, peerrpc.Record[progressReply](&local.Codec))
 
+// ServeProgress answers progressService.
 func (a *auditor) ServeProgress(context.Context, flotilla.NodeID, peerrpc.None) (all progressReply, _ error) {
 	for _, r := range a.Host.Replicas() {
 		m := a.Keyspaces.Store().Lookup(r.ID)

@@ -25,25 +25,23 @@ import (
 //   - A rule archives an object, by moving it to a cold storage class. The object is listed as
 //     usual, but cannot be read.
 //
-// An audit, which compares the bucket with what was shipped, counts both as lost. The newest state
-// of the group is then shipped again. But the earlier states cannot be shipped again, and the rule
-// will take the new objects too. So `flotilla status` warns for as long as the bucket has such a
-// rule, or has archived objects.
+// An audit counts both as lost, and the newest state of the group is shipped again. But the earlier
+// states cannot be shipped again, and the rule will take the new objects too. So `flotilla status`
+// warns for as long as such a rule or an archived object exists.
 
-// lifecycleReport lists the harmful lifecycle rules and the archived objects that an audit
-// has found.
+// lifecycleReport lists the harmful lifecycle rules and the archived objects that an audit found.
 type lifecycleReport struct {
-	// rules are the rules that harm the backup. It is also empty if the nodes have no right to read
-	// the bucket's rules.
+	// rules are the rules that harm the backup. It is also empty if the nodes may not read the
+	// bucket's rules.
 	rules []storage.Rule
-	// archived names the groups that have archived objects, sorted.
+	// archived names the groups with archived objects, sorted.
 	archived []string
 }
 
-// Describe returns the text of the warning and the step that it advises. found is false if there is
-// nothing to warn of. r may be nil.
-func (r *lifecycleReport) Describe() (text phrase.Phrase, next phrase.Step, found bool) {
-	switch {
+// LifecycleWarning returns the warning about the bucket's lifecycle rules, and the step that it
+// advises. found is false if this node's last audit found nothing to warn of.
+func (a *audits) LifecycleWarning() (text phrase.Phrase, next phrase.Step, found bool) {
+	switch r := a.lifecycle.Load(); {
 	case r == nil:
 	case len(r.rules) > 0:
 		verb := "expires"
@@ -56,7 +54,8 @@ func (r *lifecycleReport) Describe() (text phrase.Phrase, next phrase.Step, foun
 			"then run `flotilla backup configure`")
 		return text, next, true
 	case len(r.archived) > 0:
-		text = phrase.Of("the bucket has archived objects that a restore needs, of %s", contents.AbbreviateNames(r.archived))
+		text = phrase.Of("the bucket has archived objects that are needed to restore %s",
+			contents.AbbreviateNames(r.archived))
 		next = phrase.Next("restore_objects", "stop what archives them, restore them in the bucket, and copy them "+
 			"to the class STANDARD; then run `flotilla backup configure`")
 		return text, next, true
@@ -82,14 +81,14 @@ func harmfulRules(ctx context.Context, t *local.Target) []storage.Rule {
 //
 // A listing gives the storage class of each object. Some classes mean that the object may be
 // archived, and such an object is a suspect. Only an attempt to read one byte of it tells for
-// certain. So the search makes no request in a bucket that has only ordinary classes.
+// certain. So the search makes no request in a bucket with only ordinary classes.
 //
 // To save requests, the search often lets one object stand for the others of its class. It is more
-// careful with the objects that are needed, which means that a restore of a group's newest state
-// would read them.
+// careful with the needed objects, which are the ones that a restore of a group's newest state
+// would read.
 type archiveSearch struct {
 	bucket bucket.Bucket
-	// suspects maps the key of each suspect that has not been examined yet to its storage.Class.
+	// suspects maps the key of each unexamined suspect to its storage.Class.
 	suspects sync.Map
 	// verdicts records, for each category, whether its most recently read object was archived.
 	verdicts map[objectCategory]bool
@@ -97,8 +96,8 @@ type archiveSearch struct {
 	names []string
 }
 
-// objectCategory identifies a set of objects of which one may stand for the others. They have the
-// same storage class, and are either all needed or all not needed.
+// objectCategory identifies a set of objects of which one may stand for the others. They share a
+// storage class, and are either all needed or all not needed.
 type objectCategory struct {
 	class  storage.Class
 	needed bool
@@ -111,8 +110,7 @@ func newArchiveSearch(ctx context.Context, b bucket.Bucket) (*archiveSearch, con
 	return a, storage.WatchListings(ctx, func(key string, class storage.Class) { a.suspects.Store(key, class) })
 }
 
-// removeArchived removes the archived pieces from history. A piece is one stored part of a group's
-// history: either a whole object, or a section of a pack.
+// removeArchived removes the archived pieces from history.
 func (a *archiveSearch) removeArchived(ctx context.Context, history *contents.History) error {
 	// newest is the log index of the newest full copy of the state. The pieces that end at or after
 	// it are needed.
@@ -149,8 +147,8 @@ func (a *archiveSearch) removeArchived(ctx context.Context, history *contents.Hi
 }
 
 // survivesArchiving reports whether p is kept even if its object counts as archived. A section of a
-// pack is kept, because the pack's index has just been read. The marks for the beginning and the
-// end of a group are kept, because they have no content, and only their names are used.
+// pack is kept, because the pack's index was just read. The markers for the beginning and the end
+// of a group are kept, because only their keys are used.
 func survivesArchiving(p contents.Piece) bool {
 	return p.Packed != nil || p.Kind == records.KindBegan || p.Kind == records.KindEnded
 }
@@ -185,7 +183,7 @@ func (a *archiveSearch) isArchived(ctx context.Context, key string, needed bool)
 func verdictHoldsForClass(class storage.Class, archived bool) bool {
 	switch class {
 	case storage.Tiering:
-		// This class archives each object separately, when it has not been read for a while.
+		// This class archives each object separately, once it stays unread for a while.
 		return false
 	case storage.Glacier, storage.DeepArchive:
 		// These classes archive all their objects. If one was readable, somebody may have restored
@@ -195,12 +193,12 @@ func verdictHoldsForClass(class storage.Class, archived bool) bool {
 	return true
 }
 
-// result returns the sorted names of the groups that have archived objects. Call it after
-// removeArchived has seen all histories.
+// result returns the sorted names of the groups with archived objects. Call it after removeArchived
+// was called for all histories.
 //
 // It also examines the packs among the remaining suspects. The index of an archived pack cannot be
 // read, so the pack appears in no history, and its groups are unknown. It is reported as changes
-// that were not sorted into the groups' folders yet.
+// that were not sorted yet.
 func (a *archiveSearch) result(ctx context.Context) ([]string, error) {
 	for key := range a.suspects.Range {
 		if _, isPack := records.PackTime(key.(string)); !isPack {

@@ -21,36 +21,22 @@ const (
 	// retentionInterval is how often the retention is applied, which lists the whole bucket. It is
 	// shortened to a quarter of the retention period if that is less.
 	retentionInterval = 6 * time.Hour
-	// Packs are sorted in batches, and each batch is downloaded into a temporary file, the spool.
-	// The spool is limited to maxSpoolBytes, to an eighth of the free disk space, and to
-	// maxSpoolSections sections. A section is one keyspace's part of a pack.
-	MaxSpoolBytes    = 4 << 30
-	maxSpoolSections = 1 << 19
-	// maxPacksSortedSingly is how many packs sortOrFreeSpace sorts one at a time, at most. Each
-	// such pack costs a request for every keyspace in it.
-	maxPacksSortedSingly = 64
-	// maxUndelivered is how many packs a batch may skip because they cannot be downloaded. With
-	// more failures, the bucket is assumed to be down.
-	maxUndelivered = 8
-	// PutsAtOnce is the number of uploads that a batch runs concurrently.
-	PutsAtOnce = 4
-	// A task that has failed is repeated after minRetryDelay, and the delay doubles with each
-	// failure. While the bucket throttles requests, the delay grows only to maxThrottledDelay. That
-	// limit is low because the operator's warning about the task ends only with a successful run.
-	// The frequent retries cost little, since a throttled run gives up at its first request.
+	// A failed task is repeated after minRetryDelay, and the delay doubles with each failure. While
+	// the bucket throttles requests, the delay grows only to MaxThrottledDelay. That limit is low
+	// because the warning about the task ends only with a successful run. The frequent retries cost
+	// little, since a throttled run gives up at its first request.
 	minRetryDelay     = 3 * contents.ShipInterval
 	MaxThrottledDelay = time.Minute
 )
 
-// periodicTask is the schedule of work that is repeated at an interval, but only if something has
-// changed. The caller keeps a counter of changes, and passes its value to due and finish.
+// periodicTask is the schedule of work that is repeated at an interval, but only after a change.
+// The caller keeps a counter of changes, and passes its value to due and finish.
 type periodicTask struct {
 	last time.Time
-	// changeCount is the value that the counter had at the last run. done says that the last run
-	// has succeeded.
+	// changeCount is the counter's value at the last run. done says that the last run succeeded.
 	changeCount uint64
 	done        bool
-	// retryDelay is 0 unless the last run has failed.
+	// retryDelay is 0 unless the last run failed.
 	retryDelay time.Duration
 }
 
@@ -63,7 +49,7 @@ func (c *periodicTask) due(interval time.Duration, changeCount uint64) bool {
 	return time.Since(c.last) >= interval && (!c.done || changeCount != c.changeCount)
 }
 
-// finish records the outcome of a run that has seen changeCount changes.
+// finish records the outcome of a run that saw changeCount changes.
 func (c *periodicTask) finish(changeCount uint64, err error) {
 	delay := min(max(2*c.retryDelay, minRetryDelay), retentionInterval)
 	if err == nil {
@@ -74,7 +60,13 @@ func (c *periodicTask) finish(changeCount uint64, err error) {
 	*c = periodicTask{last: time.Now(), changeCount: changeCount, done: err == nil, retryDelay: delay}
 }
 
-// maintenance schedules the work that concerns the whole folder.
+// maintenance schedules the coordinator's work on the whole folder: sorting, the retention and
+// audits. Without sorting the packs would pile up, and slow down every restore and every cold
+// start, which read the index of each pack. That is why an acting coordinator stands in while group
+// 0 has no leader.
+//
+// A network partition can give each side a coordinator. That costs only extra requests. An acting
+// coordinator never applies the retention, because it cannot know that its settings are the newest.
 type maintenance struct {
 	*local.Node
 	positions  *progress.Positions
@@ -91,19 +83,9 @@ type maintenance struct {
 	sorter     *sorter
 }
 
-// runMaintenance keeps the backup in order while this node is the coordinator, the one node that
-// maintains the cluster's whole folder in the bucket. It has three tasks:
-//   - Sorting. Every few seconds, each node ships (uploads) a pack: one object with new sections of
-//     all the keyspaces that it leads. A section is a base (a keyspace's whole state) or a run of
-//     changes. Its extent says which group and which log indexes it covers. Sorting copies the
-//     sections into a folder for each keyspace, and deletes the packs.
-//   - The retention deletes the objects that are not needed to restore any moment in the
-//     retention period.
-//   - The audit compares the folder with what the nodes have shipped.
-//
-// Each task works on a target, which is the backup's settings together with the opened bucket. A
-// task is repeated at an interval, but only if something was shipped since its last run. A new
-// coordinator runs each task once in any case, because it does not know what its predecessor has
+// runMaintenance runs the tasks while this node is the coordinator, and returns when the Shipper
+// stops. A task is repeated at an interval, but only if something was shipped since its last run. A
+// new coordinator runs each task once in any case, because it does not know what its predecessor
 // left undone.
 func (mt *maintenance) runMaintenance() {
 	var schedule maintenanceSchedule
@@ -113,7 +95,7 @@ func (mt *maintenance) runMaintenance() {
 		// Read the wall clock, which dates the uploads, so that the retention learns of its steps.
 		inside.Admin(mt.Host).Clock().Now()
 		view := mt.Host.View()
-		// Any node sorts in place of a coordinator that has failed to do so for too long.
+		// Any node sorts in place of a coordinator that fails to do so for too long.
 		if time.Since(overdueChecked) >= local.SortInterval {
 			overdueChecked = time.Now()
 			mt.SortIfOverdue(view.Backup())
@@ -125,21 +107,19 @@ func (mt *maintenance) runMaintenance() {
 		settings := view.Backup()
 		mt.rewrites.retryRewrites(settings)
 		if !mt.IsCoordinator() || settings.IsZero() || !settings.Equal(schedule.settings) {
-			// This node is not the coordinator, there is no backup, or the settings have changed.
 			schedule.restart(settings)
 			mt.forgetMaintenanceResults()
 			continue
 		}
 
-		// Wait until the folder is known to hold this cluster's own history. It might hold a fork,
-		// which is a history that has diverged from this cluster's.
+		// Wait until the folder is known to hold this cluster's history, and no fork of it.
 		if !mt.forks.OwnsFolder() {
 			continue
 		}
-		// After a recovery from a lost quorum, the backup may have continued in a new folder. Keep
-		// track of the data that is left behind in the earlier one. Also, before any task changes
-		// the present folder, reconcile it: check that it agrees with the recovered catalog.
-		mt.leftBehind.WatchLeftBehind(view, mt.audits.wanted.Load())
+		// After a recovery from a lost quorum, the backup may have continued in a new folder, so
+		// track the data that is left behind in the earlier one. And before any task changes the
+		// present folder, check that it agrees with the recovered catalog.
+		mt.leftBehind.WatchLeftBehind(view, mt.audits.isWanted())
 		if !mt.reconciler.IsReconciled(view) {
 			mt.gate.RunWork(local.WorkAuditing, schedule.settings, func(ctx context.Context, t *local.Target) error {
 				return mt.reconciler.Reconcile(ctx, t, view)
@@ -165,9 +145,9 @@ type maintenanceSchedule struct {
 	expiry time.Time
 }
 
-// restart begins the schedule anew. The tasks are backdated so that their first run is due in a
-// sixth of sortInterval, which is five minutes. If they waited a whole interval, frequent changes
-// of the coordinator could postpone them forever.
+// restart begins the schedule anew. The tasks are backdated so that their first run is due in five
+// minutes. If they waited a whole interval, frequent changes of the coordinator could postpone them
+// forever.
 func (m *maintenanceSchedule) restart(settings catalog.Backup) {
 	const firstRunAfter = local.SortInterval / 6
 	m.settings = settings
@@ -182,20 +162,17 @@ func (mt *maintenance) forgetMaintenanceResults() {
 	mt.WorkErrors.Record(local.WorkAuditing, nil)
 	mt.WorkErrors.Record(local.WorkLeftBehind, nil)
 	mt.WorkErrors.Record(local.WorkGoneNodes, nil)
-	mt.audits.setIncomplete(nil)
-	mt.audits.setMixed(nil)
-	mt.audits.Lifecycle.Store(nil)
+	mt.audits.clearFindings()
 	mt.leftBehind.Forget()
 }
 
 // runDueTasks runs the sorting, the retention and the audit in that order, each only if it is due.
 func (mt *maintenance) runDueTasks(m *maintenanceSchedule) {
 	quarter := time.Duration(m.settings.KeepSeconds) * time.Second / 4
-	shipments := mt.positions.Shipments.Load()
+	shipments := mt.positions.Shipments()
 	if m.sorting.due(min(local.SortInterval, quarter), shipments) {
 		sort := mt.sorter.SortPacks
-		// A first attempt just sorts. Only a retry also tries to free space, in case a lack of
-		// space has caused the failure.
+		// Only a retry also tries to free space, in case a full bucket or disk caused the failure.
 		if m.sorting.retryDelay != 0 {
 			sort = mt.sorter.sortOrFreeSpace
 		}
@@ -218,35 +195,21 @@ func (mt *maintenance) runDueTasks(m *maintenanceSchedule) {
 	mt.auditor.auditIfDue(&m.audits, m.settings, interval)
 }
 
-// RunMaintenanceWork is runWork for sorting and the retention.
-func (mt *maintenance) RunMaintenanceWork(settings catalog.Backup, do func(context.Context, *local.Target) error) error {
+// RunMaintenanceWork runs a sorting or the retention through the gate, which records its error.
+func (mt *maintenance) RunMaintenanceWork(
+	settings catalog.Backup,
+	do func(context.Context, *local.Target) error,
+) error {
 	return mt.gate.RunWork(local.WorkMaintenance, settings, do)
 }
 
-// The cluster's backup lies in one folder of the bucket. The Shipper of each node uploads packs
-// there. One node, the coordinator, does the work that concerns the whole folder:
-//
-//   - It saves the catalog.
-//   - It sorts the packs.
-//   - It audits the folder, that is, it looks for objects that the bucket has lost.
-//   - It applies the retention, which deletes old data.
-//
-// The coordinator is the leader of group 0. While there is none, the reachable node with the lowest
-// id stands in as the "acting" coordinator. Otherwise the packs would pile up, and slow down every
-// restore and every cold start, which read the index of each pack.
-//
-// A network partition can give each side a coordinator. That does no harm except for extra
-// requests. An acting coordinator never applies the retention, because it cannot know that its
-// settings are the newest.
-
-// SortIfOverdue sorts the packs if the acting coordinator has not done so, for example because it
-// cannot reach the bucket. The age of the oldest pack shows whether sorting is overdue. The node
-// with the second lowest id steps in when that age reaches one sortInterval, the third at two
+// SortIfOverdue sorts the packs if the acting coordinator does not, for example because it cannot
+// reach the bucket. The age of the oldest pack shows whether sorting is overdue. The node with the
+// second lowest id steps in when that age reaches one local.SortInterval, the third at two
 // intervals, and so on.
 func (mt *maintenance) SortIfOverdue(settings catalog.Backup) {
 	rank := slices.Index(mt.Host.Reached(), mt.Host.NodeID())
-	// There is nothing to do if no backup is configured, if this node has the lowest id, if there
-	// is a regular coordinator, or if this node may not write to the folder (ownsFolder).
+	// The node with the rank 0 is the acting coordinator itself.
 	if settings.IsZero() || rank == 0 || mt.CatalogHasLeader() || !mt.forks.OwnsFolder() {
 		return
 	}

@@ -10,8 +10,8 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// keyspaceObserver implements the interface keyspaces.Shipper, through which the node's keyspaces
-// tell the Shipper what they apply.
+// keyspaceObserver implements keyspaces.Shipper. Through it the node's keyspaces report what they
+// apply, and ask what the backup still needs.
 type keyspaceObserver struct {
 	*local.Node
 	positions *progress.Positions
@@ -19,7 +19,7 @@ type keyspaceObserver struct {
 }
 
 func (o keyspaceObserver) Applied(g flotilla.GroupID, index flotilla.Index, revision int64) {
-	if o.positions.Series.Load() != 0 {
+	if o.positions.Series() != 0 {
 		o.positions.Applied(g, index, revision, time.Now().UnixMilli())
 	}
 }
@@ -30,7 +30,7 @@ func (o keyspaceObserver) BackupLag(ctx context.Context, id flotilla.GroupID) ke
 }
 
 // Shipped returns the index after which the backup still needs a keyspace's log, and whether it
-// needs the log at all. It asks for the whole log if this node has yet to learn the keyspace's
+// needs the log at all. It asks for the whole log while this node does not know the keyspace's
 // position, as after a crash or while another node writes the first base.
 func (o keyspaceObserver) Shipped(g flotilla.GroupID) (flotilla.Index, bool) {
 	if index, known := o.positions.NeededAfter(g); known {

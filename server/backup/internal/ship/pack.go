@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -23,7 +25,7 @@ import (
 const (
 	// retryPackBytes is the size of the pack that a round tries while uploads fail.
 	retryPackBytes = 64 << 10
-	// MaxPackedBase is the size of the largest keyspace whose base (full copy) goes into a pack.
+	// MaxPackedBase is the size of the largest keyspace whose base goes into a pack.
 	MaxPackedBase = 256 << 10
 	// minRenewal and maxBaseAge decide when a keyspace gets a new base. It gets one when the
 	// commands since the last base are larger than both the keyspace and minRenewal bytes. This
@@ -42,8 +44,8 @@ type packer struct {
 	uploadJobs *uploadJobs
 	coverage   *coverage
 
-	// The goroutine of the rounds owns these two fields. ledElsewhere lists the keyspaces with a
-	// backlog that the last round left to another leader. gaps maps a keyspace to the index after
+	// Only the goroutine of the rounds uses these two fields. ledElsewhere lists the keyspaces with
+	// a backlog that the last round left to another leader. gaps maps a keyspace to the index after
 	// which a gap was last logged, so that an outage does not repeat the warning in every round.
 	ledElsewhere []flotilla.GroupID
 	gaps         map[flotilla.GroupID]flotilla.Index
@@ -54,22 +56,9 @@ type packer struct {
 	namingTimes map[flotilla.GroupID]int64
 }
 
-// Pack is the object that a node builds and uploads in one round. To ship is to upload to the
-// backup's bucket. A keyspace's backup consists of bases, which are full copies, and of the
-// commands after them. A pack holds the new commands of all keyspaces that the node ships, and the
-// bases of small keyspaces. One object for all keyspaces keeps the number of requests low.
-//
-// A round (shipPack) has these steps:
-//
-//  1. findDue picks the keyspaces that have something new, and that this node should ship.
-//  2. addKeyspace adds a section for each. An extent describes which log indexes a section covers.
-//  3. The pack is uploaded. Only then are the new positions recorded and told to the peers. A
-//     position says up to which log index a keyspace is shipped, and when its last base was made.
-//
-// The Shipper's tracker holds the positions. A position is "known" if the tracker has one; a
-// keyspace without one begins with a base. The tracker also notes applied points, each of which
-// pairs a log index with its revision and time. An audit checks what the bucket really has, and may
-// ask for missing commands or a missing base to be shipped again (refill).
+// Pack is the object that a node builds and uploads in one round. It holds the new commands of all
+// keyspaces that the node ships, and the bases of the small ones. One object for all keyspaces
+// keeps the number of requests low.
 type Pack struct {
 	records.ObjectWriter
 	Bytes bytes.Buffer
@@ -87,14 +76,15 @@ type DueKeyspace struct {
 	Machine *mvcc.Machine
 }
 
-// ShipPack uploads one pack with the new commands of the keyspaces that this node ships, and
-// reports whether more is left. t is the bucket and the folder in it.
+// ShipPack uploads one pack to t, and reports whether more is left to ship.
 //
-// s.workErrors keeps the last error of each kind of work, such as workShipping, for the status.
+//  1. findDue picks the keyspaces with something new that this node should ship.
+//  2. AddGuarded adds their sections: what is new, and what an audit found missing.
+//  3. The pack is uploaded. Only then are the new positions recorded and sent to the peers.
 func (pk *packer) ShipPack(ctx context.Context, t *local.Target, view *catalog.View) (more bool) {
 	p := &Pack{ObjectWriter: t.Writer(), BytesLeft: records.MaxPackBytes}
 	p.Out = &p.Bytes
-	// The previous round has failed, so try only a small pack.
+	// After a failed round, try only a small pack.
 	if pk.WorkErrors.First(local.WorkShipping) != "" {
 		p.BytesLeft = retryPackBytes
 	}
@@ -112,7 +102,7 @@ func (pk *packer) ShipPack(ctx context.Context, t *local.Target, view *catalog.V
 		}
 	}
 
-	// Record panics under workKeyspace. An error under workShipping would shrink the next pack to
+	// Record panics under WorkKeyspace. An error under WorkShipping would shrink the next pack to
 	// retryPackBytes, and so let one faulty keyspace slow down all others.
 	pk.WorkErrors.Record(local.WorkKeyspace, errors.Join(panics...))
 	var err error
@@ -131,8 +121,8 @@ func (pk *packer) ShipPack(ctx context.Context, t *local.Target, view *catalog.V
 	if ctx.Err() == nil {
 		pk.WorkErrors.Record(local.WorkShipping, errors.Join(append(failures, err)...))
 	}
-	// Clear the error of a base whose upload the bucket has throttled. The renewal of a base is
-	// tried again only with the keyspace's next change, which may never come, so the error could
+	// Clear the error of a base whose upload the bucket throttled. The renewal of a base is tried
+	// again only with the keyspace's next change, which may never come, so the error could
 	// otherwise stay for ever.
 	if err == nil && pk.uploadJobs.areIdle() {
 		pk.WorkErrors.EndThrottling(local.WorkBases)
@@ -161,8 +151,8 @@ func (pk *packer) AddGuarded(p *Pack, t *local.Target, due DueKeyspace) error {
 	return err
 }
 
-// findDue returns the keyspaces that this node should ship now, in random order. It marks those
-// with nothing to ship as idle in the tracker.
+// findDue returns the keyspaces that this node should ship now, in random order. It marks the ones
+// with nothing to ship as idle.
 func (pk *packer) findDue(ctx context.Context, t *local.Target, view *catalog.View) []DueKeyspace {
 	var found dueSearch
 	for _, id := range pk.positions.PendingGroups() {
@@ -175,19 +165,17 @@ func (pk *packer) findDue(ctx context.Context, t *local.Target, view *catalog.Vi
 // dueSearch collects the results of findDue.
 type dueSearch struct {
 	due []DueKeyspace
-	// unconfirmed has the groups whose position at this node may be outdated. The peers are asked
+	// unconfirmed lists the groups whose position at this node may be outdated. The peers are asked
 	// for those positions at the end.
 	unconfirmed []flotilla.GroupID
 }
 
-// considerGroup decides whether the group id has something to ship, and whether this node should
-// ship it. It adds the outcome to found.
+// considerGroup decides whether the group id needs an upload, and whether this node should make it.
+// It adds the outcome to found.
 func (pk *packer) considerGroup(found *dueSearch, t *local.Target, view *catalog.View, id flotilla.GroupID) {
 	defer pk.Guard.Recover(id, local.PanicLabel, nil)
 	g, _ := view.FindGroup(id)
 	machine := pk.Keyspaces.Store().Lookup(id)
-	// at is how far the group has been shipped, if that is known. since is when this replica began
-	// to hold unshipped commands.
 	at, known, since := pk.positions.Position(id)
 	beingCreated := machine == nil && g.Hosted(pk.Host.NodeID())
 	beingImported := g.Name == "" && machine != nil && !contents.IsDeleted(view, id)
@@ -214,26 +202,24 @@ func (pk *packer) considerGroup(found *dueSearch, t *local.Target, view *catalog
 	r, _ := pk.Host.Replica(id)
 	leads := r.Leader == pk.Host.NodeID()
 	overdue := time.Since(time.UnixMilli(since)) > local.FollowerCheckAfter
-	// No replica ships while it has failed, while an imported keyspace is still being copied to its
-	// voters (Spreading), or before the replica's log has been checked against the backup.
+	// A replica does not ship after it failed, while an imported keyspace is still being copied to
+	// its voters (Spreading), or before its log was checked against the backup.
 	able := r.Err == nil && !g.Spreading && !pk.forks.IsUnverified(id)
 	// The leader ships. A follower ships if its commands are overdue and it knows no leader, or if
-	// the leader has asked it to (hasTakenOver).
+	// the leader asked it to.
 	abandoned := overdue && r.Leader == wire.NoNode
 	ships := able && (leads || abandoned || pk.positions.HasTakenOver(id, time.Now().UnixMilli()))
-	// A timeline is one history of the cluster in the bucket. Life is set if the bucket has an
-	// earlier timeline of this cluster. A restore takes a keyspace's first base in the new timeline
-	// for its newest state, even if the earlier timeline has later writes. A lagging replica could
-	// hide those writes in that way. So only a leader that reaches a majority may ship the first
-	// base.
+	// Timeline is set if the location contains an earlier timeline of this cluster. A restore takes
+	// a keyspace's first base in the new timeline for its newest state, even if the earlier
+	// timeline contains later writes. A lagging replica could hide those writes in that way. So
+	// only a leader that reaches a majority may ship the first base.
 	if ships && !known && t.Settings.Timeline != "" {
 		ships = leads && local.HasMajority(r.Voters, pk.Host.Reached())
 	}
 	if ships {
 		found.due = append(found.due, DueKeyspace{Group: g, Machine: machine})
 	} else if !leads {
-		// The Shipper polls this list, and starts a round if this node becomes the leader of one of
-		// these keyspaces.
+		// A round starts early if this node becomes the leader of one of these keyspaces.
 		pk.ledElsewhere = append(pk.ledElsewhere, id)
 	}
 	// Another node may have shipped the overdue commands, or the first base, without this node
@@ -244,25 +230,23 @@ func (pk *packer) considerGroup(found *dueSearch, t *local.Target, view *catalog
 }
 
 // renamed reports whether g got its real name after it was first shipped under a temporary one. A
-// keyspace that a restore has replaced has a new name too, but does not count: it
-// stays in the backup under its former name.
+// keyspace that a restore replaced gets a new name too, but does not count: it stays in the backup
+// under its former name.
 func renamed(g *catalog.Group, p progress.Position) bool {
 	return g.Stage() == stage.Live && g.Name != p.Name
 }
 
-// addKeyspace adds what one keyspace has to ship to the pack, or begins a base that is too large
-// for that.
+// addKeyspace adds the new commands of one keyspace to the pack, and ships a base if one is due.
 func (pk *packer) addKeyspace(p *Pack, t *local.Target, due DueKeyspace) error {
 	index, revision := due.Machine.Latest()
-	// Read the tracker after Latest, so that all commands up to index have their applied points.
+	// Call this after Latest, so that the applied points cover all commands up to index.
 	at, known, appliedPoints := pk.positions.PositionAndPoints(due.Group.ID)
 	if !known || renamed(&due.Group, at) {
 		// Begin the keyspace's backup with a base, and restart its position there.
 		start := progress.Position{Group: due.Group.ID, Name: due.Group.OwnName()}
 		return pk.addBase(p, t, due, start, restartAtBase)
 	}
-	// There is no new command. A base may still be due, in a new series. The position does not
-	// restart at that base.
+	// Even without a new command, a new series calls for a base.
 	if index <= at.Index && at.IsMissingBase() {
 		return pk.addBase(p, t, due, at, KeepPosition)
 	}
@@ -279,8 +263,7 @@ func (pk *packer) addKeyspace(p *Pack, t *local.Target, due DueKeyspace) error {
 	}
 
 	now := time.Now().UnixMilli()
-	// The section has the commands after the log index From, up to To. First and Last are times in
-	// Unix milliseconds.
+	// The section contains the commands after the log index From, up to To.
 	e := records.Extent{
 		Kind:     records.KindChanges,
 		Group:    at.Group,
@@ -291,8 +274,8 @@ func (pk *packer) addKeyspace(p *Pack, t *local.Target, due DueKeyspace) error {
 		First:    now,
 		Last:     now,
 	}
-	// Only some of the commands fit. The exact revision at last is not known, so use the latest one
-	// that the tracker has recorded up to there.
+	// Only some of the commands fit. The exact revision at last is not known, so use the latest
+	// recorded one up to there.
 	if last < index {
 		p.more = true
 		e.Revision = revisionKnownAt(last, at, appliedPoints)
@@ -310,8 +293,8 @@ func (pk *packer) addKeyspace(p *Pack, t *local.Target, due DueKeyspace) error {
 	at.Index = last
 	at.Revision = e.Revision
 	at.Shipped = now
-	at.SinceBase = at.SinceBase + int64(len(content))
-	p.BytesLeft = p.BytesLeft - len(content)
+	at.SinceBase += int64(len(content))
+	p.BytesLeft -= len(content)
 	p.Positions = append(p.Positions, at)
 	outgrown := at.SinceBase > max(due.Machine.Summary().Size, minRenewal)
 	aged := time.Since(time.UnixMilli(at.BaseAt)) > min(t.Keep()/4, maxBaseAge)
@@ -324,16 +307,16 @@ func (pk *packer) addKeyspace(p *Pack, t *local.Target, due DueKeyspace) error {
 	return nil
 }
 
-// continueAfterCompaction deals with a local log that was compacted beyond the position at, and so
-// lacks commands that are not shipped. It asks a replica that still has them to ship them. If there
-// is none, it starts again from a base, which leaves a gap in the backup. Each gap is logged once.
+// continueAfterCompaction handles a local log that was compacted beyond the position at. It asks
+// another replica to ship the missing commands. If none can, it starts again from a base, which
+// leaves a gap in the backup. Each gap is logged once.
 func (pk *packer) continueAfterCompaction(p *Pack, t *local.Target, due DueKeyspace, at progress.Position) error {
 	if pk.findTakeOver(t, due, at) {
 		return nil
 	}
 	if logged, ok := pk.gaps[at.Group]; !ok || logged != at.Index {
 		pk.gaps[at.Group] = at.Index
-		pk.Log.Warn("the log has lost commands before they were backed up: "+
+		pk.Log.Warn("the log was compacted before its commands were backed up: "+
 			"the backup continues from a new base snapshot", "keyspace", at.Name, "after_revision", at.Revision)
 	}
 	return pk.addBase(p, t, due, at, restartAtBase)
@@ -349,4 +332,18 @@ func revisionKnownAt(index flotilla.Index, at progress.Position, appliedPoints [
 		}
 	}
 	return revision
+}
+
+// beginRound forgets which keyspaces the last round left to other leaders.
+func (pk *packer) beginRound() { pk.ledElsewhere = nil }
+
+// hasBacklogLedElsewhere reports whether the last round left a backlog to another leader.
+func (pk *packer) hasBacklogLedElsewhere() bool { return len(pk.ledElsewhere) > 0 }
+
+// hasInheritedBacklog reports whether this node now leads a keyspace with such a backlog.
+func (pk *packer) hasInheritedBacklog() bool { return slices.ContainsFunc(pk.ledElsewhere, pk.Leads) }
+
+// forget drops what is recorded about the keyspaces for which gone returns true.
+func (pk *packer) forget(gone func(flotilla.GroupID) bool) {
+	maps.DeleteFunc(pk.gaps, func(id flotilla.GroupID, _ flotilla.Index) bool { return gone(id) })
 }

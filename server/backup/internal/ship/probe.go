@@ -23,25 +23,24 @@ import (
 	"flotilla/server/backup/internal/timeline"
 )
 
-// A name says little about a location: one path may lead to another disk at each node, and two
-// paths to the same one. This file finds out by writing a small object, and looking for it.
-
 // ProbeService is the call between nodes that carries a probe.
 var ProbeService = peerrpc.NewService("backup.probe", peerrpc.Record[Probe](&local.Codec), peerrpc.Empty)
 
-// prober finds out whether the nodes can use a location.
+// prober finds out whether the nodes can use a location. A name says little: one path may lead to
+// another disk at each node, and two paths to the same one. So the prober writes a small object,
+// and looks for it.
 type prober struct{ *local.Node }
 
-// Probe tests whether a node can use a bucket. The node reads the object Key, which the sender has
-// just written, and then writes, lists and deletes an object of its own.
+// Probe tests whether a node can use a bucket. The node reads the object Key, which the sender just
+// wrote, and also writes, lists and deletes an object of its own.
 type Probe struct {
 	Settings catalog.Backup
 	Key      string
 }
 
-// checkNotEmptied fails if the backup goes or has gone to the directory of t, and that has lost
-// it. Nothing tells an emptied directory from a mount point without its file system, where
-// the backup would go to the node's own disk.
+// checkNotEmptied fails if the directory of t once held the cluster's backup, and no longer does.
+// An emptied directory looks just like a mount point without its file system, where the backup
+// would go to the node's own disk.
 func (c *configurer) checkNotEmptied(ctx context.Context, t *local.Target) error {
 	isHere := func(b catalog.Backup) bool { return contents.IsAt(b, t.Settings.To, t.Settings.Endpoint) }
 	if _, wasUsed := lastRemembered(c.Host.View(), isHere); !wasUsed || bucket.IsS3(t.Settings.To) {
@@ -58,9 +57,9 @@ func (c *configurer) checkNotEmptied(ctx context.Context, t *local.Target) error
 		t.Settings.To, c.Host.NodeID())
 }
 
-// prepareIfShared makes a directory that is not prepared ready for the backup, once all nodes have
-// passed a probe in a scratch folder there. So a refusal leaves nothing by which a bare mount point
-// could pass for the backup's directory.
+// prepareIfShared prepares a new directory for the backup, but only after all nodes passed a probe
+// in a scratch folder there. So a refusal leaves nothing behind that would make a bare mount point
+// look like the backup's directory.
 func (pr *prober) prepareIfShared(ctx context.Context, t *local.Target) error {
 	trial, err := bucket.BeginTrial(t.Bucket)
 	if err != nil {
@@ -92,7 +91,7 @@ func (pr *prober) cannotWrite(t *local.Target, err error) error {
 	return fmt.Errorf("node %d cannot write to %s: %w", pr.Host.NodeID(), t.Settings.To, err)
 }
 
-// withProbeObject writes an object to t, and deletes it after use has run.
+// withProbeObject writes an object to t, calls use, and deletes the object.
 func (pr *prober) withProbeObject(ctx context.Context, t *local.Target, use func(key string) error) error {
 	key := records.ProbeKey(t.TimelineID)
 	if err := t.Bucket.Put(ctx, key, strings.NewReader(key)); err != nil {
@@ -128,7 +127,7 @@ func (pr *prober) probeNodes(ctx context.Context, t *local.Target) error {
 }
 
 // isSameFolder reports whether t is the folder of the settings was, under whatever name. A copy is
-// not, because it lacks the latest uploads. In doubt the answer is no, as for a move.
+// not, because it misses the latest uploads. In doubt the answer is no, as for a move.
 func (pr *prober) isSameFolder(ctx context.Context, t *local.Target, was catalog.Backup) bool {
 	if was.IsZero() || t.Settings.Timeline != was.Timeline {
 		return false
@@ -136,7 +135,7 @@ func (pr *prober) isSameFolder(ctx context.Context, t *local.Target, was catalog
 	if contents.IsAt(was, t.Settings.To, t.Settings.Endpoint) {
 		return true
 	}
-	// A move to an empty place must not wait for the former one, which may hang.
+	// A move to an empty location must not wait for the former one, which may hang.
 	if has, _ := contents.HasHistory(ctx, t.Bucket, t.TimelineID); !has {
 		return false
 	}
@@ -190,8 +189,8 @@ func (pr *prober) checkOutsideData(location string) error {
 }
 
 // probeLocally checks that this node can write, list and delete in the bucket. It also checks that
-// it can read the object that the probe's sender has written, whose key is writtenKey. The content
-// of each probe object is its own key.
+// it can read writtenKey, which the probe's sender wrote. The content of each probe object is its
+// own key.
 func probeLocally(ctx context.Context, t *local.Target, writtenKey string) error {
 	own := records.ProbeKey(t.TimelineID)
 	if err := t.Bucket.Put(ctx, own, strings.NewReader(own)); err != nil {
@@ -199,7 +198,7 @@ func probeLocally(ctx context.Context, t *local.Target, writtenKey string) error
 	}
 	content, err := contents.Fetch(ctx, t.Bucket, writtenKey, 0, int64(len(writtenKey)))
 	if errors.Is(err, bucket.ErrMissing) || err == nil && !bytes.Equal(content, []byte(writtenKey)) {
-		err = errors.New("it does not see what another node has written there")
+		err = errors.New("it does not see the test object that another node wrote there")
 	}
 	for _, failure := range t.Bucket.List(ctx, records.ProbesFolder(t.TimelineID)) {
 		err = cmp.Or(err, failure)

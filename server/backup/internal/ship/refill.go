@@ -12,12 +12,14 @@ import (
 )
 
 // takeOverService asks a follower to ship a keyspace in place of the leader, whose log no longer
-// has the commands after the keyspace's position. The call fails if the follower lacks them too.
-var takeOverService = peerrpc.NewService("backup.standin", peerrpc.Record[progress.Gossip](&local.Codec), peerrpc.Empty)
+// contains the commands after the keyspace's position. The call fails if the follower's log does
+// not contain them either.
+var takeOverService = peerrpc.NewService(
+	"backup.standin", peerrpc.Record[progress.Gossip](&local.Codec), peerrpc.Empty,
+)
 
-// refill ships again what an audit has found missing of one keyspace, which the parameter due
-// describes. It adds the missing commands to p if the log still has them, and otherwise adds a
-// base. p is the pack, the next object that this node uploads.
+// refill ships again what an audit found missing of one keyspace. It adds the missing commands to p
+// if the log still contains them, and otherwise ships a base.
 func (pk *packer) refill(p *Pack, t *local.Target, due DueKeyspace) error {
 	result := pk.audits.of(due.Group.ID)
 	at, known, _ := pk.positions.Position(due.Group.ID)
@@ -26,9 +28,8 @@ func (pk *packer) refill(p *Pack, t *local.Target, due DueKeyspace) error {
 	}
 	defer func() { pk.audits.setResult(*result) }()
 
-	// A hole is a range of log indexes (From, To] that the bucket lacks. Fill the holes in order,
-	// until this keyspace has used its share of the pack, which is when p.bytesLeft has come down
-	// to bytesForOthers. p.more then says that work is left for the next pack.
+	// Fill the holes in order, until this keyspace has used its share of the pack. The rest is left
+	// for the next pack.
 	bytesForOthers := max(p.BytesLeft-local.MaxShareBytes, 0)
 	for len(result.Holes) > 0 {
 		if p.BytesLeft <= bytesForOthers {
@@ -38,18 +39,17 @@ func (pk *packer) refill(p *Pack, t *local.Target, due DueKeyspace) error {
 
 		h := &result.Holes[0]
 		commands, last, err := pk.Host.Group(at.Group).Commands(h.From, h.To, p.BytesLeft-bytesForOthers)
-		// The log cannot fill this hole if it lacks the commands, or if they lack the timestamps by
-		// which a restore finds a point in time. Drop the hole. h.Needed says that no base follows
-		// the hole. The newest state then cannot be restored, so ship a base instead.
+		// The log cannot fill this hole if the commands are gone, or if they carry no times by
+		// which a restore could find a moment. Drop the hole. If the newest state depends on it,
+		// ship a base instead.
 		if err != nil || last == h.From || !local.AllTimed(commands) {
 			result.Baseless = result.Baseless || h.Needed
 			result.Holes = result.Holes[1:]
 			continue
 		}
 
-		// The extent describes what the new piece covers. h.Before and h.After are the revisions at
-		// the two ends of the hole. The revision in between is not known, so a piece that fills
-		// only a part of the hole gets h.Before.
+		// Only the revisions at the two ends of the hole are known. So a section that fills a part
+		// of the hole gets the revision at its start.
 		e := records.Extent{
 			Kind:     records.KindChanges,
 			Group:    at.Group,
@@ -65,18 +65,16 @@ func (pk *packer) refill(p *Pack, t *local.Target, due DueKeyspace) error {
 			e.Revision, result.Holes = h.After, result.Holes[1:]
 		}
 
-		// The piece carries its parent hash, which is the hash of the log entry just before it. The
-		// keyspace's position does not move, because the hole lies before it.
+		// The keyspace's position does not move, because the hole lies before it.
 		content := EncodeChanges(&e, commands, nil)
 		if err := p.AddSmall(e, tiesOfChanges(pk.ParentHashAt(e.Group, e.From), commands), content); err != nil {
 			return err
 		}
-		p.BytesLeft = p.BytesLeft - len(content)
+		p.BytesLeft -= len(content)
 		p.Positions = append(p.Positions, at)
 	}
 
-	// No base is needed if one was shipped after the audit. result.BaseAt is the time of the newest
-	// base before the audit, and at.BaseAt that of the newest base now.
+	// No base is needed if one was shipped after the audit.
 	result.Baseless = result.Baseless && at.BaseAt <= result.BaseAt
 	if result.Baseless {
 		return pk.addBase(p, t, due, at, KeepPosition)
@@ -84,10 +82,10 @@ func (pk *packer) refill(p *Pack, t *local.Target, due DueKeyspace) error {
 	return nil
 }
 
-// findTakeOver asks the other replicas to ship the commands that follow the given position, and
-// reports whether one has agreed. It is for a leader that lacks those commands, for example because
-// it was just rebuilt from a snapshot. The leader could start again from a new base, but that would
-// leave a gap in the backup's history.
+// findTakeOver asks the other replicas to ship the commands after the position at, and reports
+// whether one agreed. It is for a leader whose log does not contain those commands, for example
+// because it was just rebuilt from a snapshot. The leader could start again from a new base, but
+// that would leave a gap in the backup's history.
 func (pk *packer) findTakeOver(t *local.Target, due DueKeyspace, at progress.Position) bool {
 	ctx, cancel := context.WithTimeout(pk.Ctx, local.GossipTimeout)
 	defer cancel()
@@ -103,9 +101,8 @@ func (pk *packer) findTakeOver(t *local.Target, due DueKeyspace, at progress.Pos
 	return false
 }
 
-// serveTakeOver answers findTakeOver. g carries the leader's position of one keyspace. A position
-// is valid only within its series, which is one run of the backup with one location and one set of
-// keys. So the request is refused unless both nodes are in the same series.
+// serveTakeOver answers findTakeOver. g carries the leader's position of one keyspace, which is
+// valid only if both nodes are in the same series.
 func (pk *packer) serveTakeOver(_ context.Context, _ flotilla.NodeID, g progress.Gossip) (none peerrpc.None, _ error) {
 	refusal := &flotilla.Error{Code: flotilla.CodeConflict, Detail: "the replica here lacks those commands too"}
 	if g.Series != pk.positions.SyncSeries() || len(g.Positions) != 1 {

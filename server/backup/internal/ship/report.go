@@ -19,6 +19,13 @@ import (
 	"flotilla/server/backup/internal/timeline"
 )
 
+// LateAfter is the lag from which status says that a keyspace's backup is behind.
+const LateAfter = time.Minute
+
+// FirstLateAfter is the lag from which the first backup of a keyspace counts as late. It is longer
+// than LateAfter, because that backup copies all of the data. It applies only while nothing fails.
+const FirstLateAfter = 15 * time.Minute
+
 // reporter turns the state of the other jobs into status, findings and metrics.
 type reporter struct {
 	*local.Node
@@ -29,33 +36,22 @@ type reporter struct {
 	deletions     *deletions
 }
 
-// KeyspaceStatus returns how far the backup of keyspace g has come, or nil if there is no backup or
-// this node is not the one to report on it. Normally only the keyspace's leader reports. A replica
-// that knows no leader reports too. Without a leader, only such a report can show a restore that
-// the newest objects are missing from the bucket.
-//
-// The result combines three records that the Shipper keeps:
-//
-//   - The tracker knows up to which log index each keyspace has been shipped (uploaded). It also
-//     knows the pending groups, which may have something to ship. The next round of shipping checks
-//     those.
-//   - Audits check that the bucket still has every object that a restore needs.
-//   - workErrors has the last error of each kind of work.
+// KeyspaceStatus returns how far keyspace g is backed up, or nil if there is no backup or this node
+// is not the one to report on it. Normally only the keyspace's leader reports. A replica that knows
+// no leader reports too, because nothing else could then tell a restore that the newest objects are
+// missing from the bucket.
 func (rp *reporter) KeyspaceStatus(g flotilla.GroupID) *protocol.KeyspaceBackup {
 	defer rp.Guard.Recover(g, "the status of the backup", nil)
-	// SyncSeries returns the number of the backup's present settings, which is 0 if there is no
-	// backup.
 	if rp.positions.SyncSeries() == 0 {
 		return nil
 	}
 
 	group, _ := rp.Host.View().FindGroup(g)
-	// p is how far the keyspace has been shipped, and known says whether p is valid. since is the
-	// time in Unix milliseconds from which this replica has had something unshipped, or 0.
 	p, known, since := rp.positions.Position(g)
 	r, here := rp.Host.Replica(g)
 	reports := r.Leader == rp.Host.NodeID() || (here && known && r.Leader == wire.NoNode)
-	// The other keyspaces that are set aside go soon, and a finding says so if they cannot.
+	// The other keyspaces that are set aside are discarded soon, and a finding says so if they
+	// cannot be.
 	if !reports || !contents.MustBeStored(rp.Host.View(), &group) {
 		return nil
 	}
@@ -69,21 +65,13 @@ func (rp *reporter) KeyspaceStatus(g flotilla.GroupID) *protocol.KeyspaceBackup 
 	if seen := rp.audits.of(g).Seen; seen != 0 {
 		f.Whole = contents.TimeAt(seen)
 	}
-	if !known && since == 0 { // no round has checked the keyspace yet, so make the next one do so
+	if !known && since == 0 {
+		// No round checked the keyspace yet, so make the next one do so.
 		since = time.Now().UnixMilli()
 		rp.positions.MarkPending(g, since)
 	}
-
-	if m := rp.Keyspaces.Store().Lookup(g); m != nil && since != 0 {
-		// The backup is behind if its position is unknown, if the replica has applied more than was
-		// shipped, or if the keyspace still needs a full copy (a base).
-		if index, _ := m.Latest(); !known || index > p.Index || p.IsMissingBase() {
-			f.Error = rp.WorkErrors.First(local.WorkShipping, local.WorkBases)
-			if f.Error != "" && known && index > p.Index {
-				since = rp.unshippedSince(p, index, since)
-			}
-			f.BehindSeconds = secondsBehind(since)
-		}
+	if since != 0 {
+		f.BehindSeconds, f.Error = rp.lagOfBacklog(g, p, known, since)
 	}
 	if f.BehindSeconds == 0 {
 		if since, found := rp.unappliedSince(&r); found {
@@ -93,12 +81,35 @@ func (rp *reporter) KeyspaceStatus(g flotilla.GroupID) *protocol.KeyspaceBackup 
 	if f.Error == "" && !rp.audits.of(g).isComplete() {
 		f.Error = "the bucket has lost objects, which are shipped again"
 	} else if f.BehindSeconds == 0 && rp.audits.hasFailed(g) {
-		// The last audit has found objects missing, but they seem to have been shipped again.
-		// Report that only once the backup is up to date. A restore waits for a backup that is
-		// behind only if it has no error, and here it should wait.
+		// The last audit found objects missing, but they seem to have been shipped again. Report
+		// that only once the backup is up to date. A restore waits for a backup that is behind only
+		// if it reports no error, and here it should wait.
 		f.Error = "the bucket had lost objects, and no audit has yet seen that they are back"
 	}
 	return f
+}
+
+// lagOfBacklog returns how far the backup of the pending keyspace g is behind, and the error of the
+// uploads if it is. at, known and since are the results of Positions.Position.
+func (rp *reporter) lagOfBacklog(
+	g flotilla.GroupID,
+	at progress.Position,
+	known bool,
+	since int64,
+) (seconds float64, failure string) {
+	m := rp.Keyspaces.Store().Lookup(g)
+	if m == nil {
+		return 0, ""
+	}
+	index, _ := m.Latest()
+	if known && index <= at.Index && !at.IsMissingBase() {
+		return 0, ""
+	}
+	failure = rp.WorkErrors.First(local.WorkShipping, local.WorkBases)
+	if failure != "" && known && index > at.Index {
+		since = rp.unshippedSince(at, index, since)
+	}
+	return secondsBehind(since), failure
 }
 
 // secondsBehind returns the age of a time in Unix milliseconds. That is at least a millisecond,
@@ -107,8 +118,8 @@ func secondsBehind(since int64) float64 {
 	return max(time.Since(time.UnixMilli(since)).Seconds(), 0.001)
 }
 
-// unappliedSince returns the time of the first command that a follower may have acknowledged, and
-// that the replica r has yet to apply.
+// unappliedSince returns the time of the first command that may have been acknowledged, but that
+// the replica r has not applied.
 func (rp *reporter) unappliedSince(r *flotilla.GroupStatus) (since int64, found bool) {
 	if r.Applied == r.CommitBound {
 		return 0, false
@@ -123,7 +134,7 @@ func (rp *reporter) unappliedSince(r *flotilla.GroupStatus) (since int64, found 
 }
 
 // unshippedSince returns the time of the first command after the position at, or since if that is
-// earlier. The tracker's time since begins anew at each restart, and so would hide a long outage.
+// earlier. since begins anew at each restart, and so would hide a long outage.
 func (rp *reporter) unshippedSince(at progress.Position, latest flotilla.Index, since int64) int64 {
 	const enoughBytes = 1 << 10 // to get past the empty entries of elections
 	commands, _, _ := rp.Host.Group(at.Group).Commands(at.Index, latest, enoughBytes)
@@ -132,11 +143,6 @@ func (rp *reporter) unshippedSince(at progress.Position, latest flotilla.Index, 
 	}
 	return min(since, cmp.Or(local.TimeIn(commands[0].Data), since))
 }
-
-// FirstLateAfter is the lag from which the first backup of a keyspace counts as late. It is longer
-// than lateAfter, the usual limit, because that backup copies all of the data. It applies only
-// while nothing fails.
-const FirstLateAfter = 15 * time.Minute
 
 // IsOverdue reports whether a keyspace's backup is so far behind that status warns of it, and
 // `flotilla backup verify` fails.
@@ -149,7 +155,7 @@ func IsOverdue(b *protocol.KeyspaceBackup) bool {
 }
 
 // LaggingKeyspaces returns the names of the keyspaces led here whose backup is late. worst is the
-// largest lag in seconds, including that of keyspaces that are not late yet.
+// largest lag in seconds, even if no keyspace is late yet.
 func (rp *reporter) LaggingKeyspaces() (names []string, worst float64) {
 	for _, id := range rp.positions.PendingGroups() {
 		if f := rp.KeyspaceStatus(id); f != nil {
@@ -184,23 +190,25 @@ func (rp *reporter) Findings() (list []protocol.Finding) {
 		warn(
 			findings.BackupIncomplete,
 			phrase.Of("the bucket has lost objects, so the backup cannot restore %s", contents.AbbreviateNames(names)),
-			phrase.Next("stop_deletions", "find what deletes them, such as a lifecycle rule of the bucket; the nodes upload them again"),
+			phrase.Next("stop_deletions",
+				"find what deletes them, such as a lifecycle rule of the bucket; the nodes upload them again"),
 		)
 	}
 	if names := rp.audits.mixedKeyspaces(); len(names) > 0 {
 		warn(
 			findings.BackupIncomplete,
-			phrase.Of("the backup mixes two histories, so it cannot restore the latest state of %s", phrase.Keyspaces(names)),
-			phrase.Next("move_backup", "continue in another directory or prefix with `flotilla backup configure --to`, and keep this one for earlier points in time"),
+			phrase.Of("the backup mixes two histories, so it cannot restore the latest state of %s",
+				phrase.Keyspaces(names)),
+			phrase.Next("move_backup",
+				"continue in another directory or prefix with `flotilla backup configure --to`, "+
+					"and keep this one for earlier points in time"),
 		)
 	}
 
 	list = append(list, rp.deletions.findings(rp.Host.View())...)
 	list = append(list, rp.heartbeats.HeartbeatFindings()...)
 
-	// Warn about the bucket's own rules for expiring objects (lifecycle rules), and then about what
-	// an earlier history of the cluster has left in the bucket.
-	if text, next, found := rp.audits.Lifecycle.Load().Describe(); found {
+	if text, next, found := rp.audits.LifecycleWarning(); found {
 		warn(findings.BackupLifecycle, text, next)
 	}
 	if text, next, found := rp.missingWrites.DescribeLeftBehind(rp.Host.View()); found {
@@ -208,7 +216,8 @@ func (rp *reporter) Findings() (list []protocol.Finding) {
 	}
 	if why := rp.WorkErrors.First(local.AllWork...); why != "" {
 		warn(findings.BackupFailing, phrase.Of("node %d: %s", self, phrase.Detail(why)),
-			phrase.Next("fix_or_move", "fix the cause, or choose another destination with `flotilla backup configure`; the nodes keep trying"))
+			phrase.Next("fix_or_move", "fix the cause, or choose another location with "+
+				"`flotilla backup configure`; the nodes keep trying"))
 	}
 	return list
 }
@@ -221,11 +230,11 @@ func (rp *reporter) Collectors() []prometheus.Collector {
 	oneIf := map[bool]float64{true: 1}
 	return []prometheus.Collector{
 		gauge("configured", "1 if the cluster has a continuous backup.", func() float64 {
-			return oneIf[rp.positions.Series.Load() != 0]
+			return oneIf[rp.positions.Series() != 0]
 		}),
 		gauge(
 			"behind_seconds",
-			"The age of the oldest change that the backup lacks, among the keyspaces led here.",
+			"The age of the oldest change that is missing from the backup, among the keyspaces led here.",
 			func() float64 {
 				_, worst := rp.LaggingKeyspaces()
 				return worst
@@ -244,7 +253,9 @@ func (rp *reporter) Collectors() []prometheus.Collector {
 		}),
 		gauge("unguarded", "1 while this node leads group 0 and has stored no heartbeat in the backup for 25 seconds.",
 			func() float64 { return oneIf[rp.heartbeats.HeartbeatFailure() != nil] }),
-		gauge("incomplete", "Keyspaces and other groups whose newest state the bucket lacked at the last audit, at the leader of group 0.",
+		gauge("incomplete",
+			"Keyspaces and other groups whose newest state was missing from the bucket at the last audit, "+
+				"at the leader of group 0.",
 			func() float64 {
 				return float64(len(rp.audits.incompleteGroups()) + len(rp.audits.mixedKeyspaces()))
 			}),
@@ -253,7 +264,7 @@ func (rp *reporter) Collectors() []prometheus.Collector {
 				Name: "flotilla_backup_losses_total",
 				Help: "How often a group was found incomplete in the bucket.",
 			},
-			func() float64 { return float64(rp.audits.Losses.Load()) },
+			func() float64 { return float64(rp.audits.Losses()) },
 		),
 		prometheus.NewCounterFunc(
 			prometheus.CounterOpts{Name: "flotilla_backup_requests_total", Help: "Requests to the backup's bucket."},

@@ -17,21 +17,55 @@ import (
 	"flotilla/server/backup/internal/timeline"
 )
 
+// retention deletes the objects that no restore within the retention period needs.
+type retention struct {
+	*local.Node
+	reconciler *timeline.Reconciler
+	audits     *audits
+}
+
+// Retain applies the retention to t. It returns when the next object will expire, or the zero time.
+func (r *retention) Retain(ctx context.Context, t *local.Target) (next time.Time, _ error) {
+	now, clocksDiffer := r.readClocks(ctx, t)
+	if lag := now.Wall.Sub(now.Slowest); lag > maxLagUnlogged && clocksDiffer == nil {
+		r.Log.Warn("old objects of the backup are kept longer, because a node was down or a clock has jumped",
+			"by_up_to", min(lag, t.Keep()).Round(time.Second))
+	}
+	pass := RetentionPass{Target: t, View: r.Host.View, Now: now, ReportDamage: r.audits.ReportDamage}
+	next, err := ApplyRetention(ctx, pass)
+	return next, cmp.Or(err, clocksDiffer)
+}
+
+// mayApplyRetention reports whether this node may apply the retention. It must lead group 0. If
+// group 0 was ever recovered from a lost quorum, the folder must also be known to agree with that
+// recovery.
+func (r *retention) mayApplyRetention() bool {
+	return r.Leads(wire.MetadataGroup) && r.reconciler.IsReconciled(r.Host.View())
+}
+
+// RetentionPass is the input and the state of one pass over the folder. View returns the present
+// catalog.
+type RetentionPass struct {
+	Target *local.Target
+	View   func() *catalog.View
+	Now    RetentionTime
+	// ReportDamage is told of a base that proves to be damaged.
+	ReportDamage func(contents.PieceID)
+
+	// toDelete lists the keys of the expired objects.
+	toDelete []string
+	// nextExpiry is when the next object will expire, or zero if none will.
+	nextExpiry time.Time
+	// markerErr is the first failure to write a marker, and readErr the first to read a base.
+	markerErr, readErr error
+}
+
 // ApplyRetention deletes the objects that are not needed to restore any moment within the retention
-// period, and marks the groups that were deleted. It returns when the next object will expire if
-// nothing more is uploaded, or the zero time. t is the backup's bucket with its settings, and view
-// returns the present catalog.
+// period, by the rules of ExpiredPieces. It returns when the next object will expire if nothing
+// more is uploaded, or the zero time.
 //
-// It looks at one group's history at a time, which is a History even if the group is not a
-// keyspace. A history consists of pieces. A piece's extent describes it, and there Last is its time
-// in Unix milliseconds. The kinds of pieces are:
-//   - a base, which is a keyspace's whole state at the log index To;
-//   - changes, which are a keyspace's commands up to To;
-//   - a snapshot, which is the state of any other group, such as the catalog;
-//   - two empty markers: records.KindEnded says when the group was found deleted, and
-//     records.KindBegan keeps the time of a first base that has expired.
-//
-// expiredPieces has the rules. In this file, keep is the length of the retention period.
+// It also writes two kinds of empty markers: records.KindEnded says when a group was found deleted,
+// and records.KindBegan keeps the time of a first base that expired.
 func ApplyRetention(ctx context.Context, pass RetentionPass) (next time.Time, err error) {
 	next, err = applyRetentionOnce(ctx, pass)
 	// A full bucket refuses the marker objects. It may accept them after the deletions of the first
@@ -58,25 +92,9 @@ func applyRetentionOnce(ctx context.Context, pass RetentionPass) (next time.Time
 	return pass.nextExpiry, cmp.Or(t.Bucket.Delete(ctx, pass.toDelete), pass.markerErr, pass.readErr)
 }
 
-// RetentionPass is the state of one call of applyRetentionOnce.
-type RetentionPass struct {
-	Target *local.Target
-	View   func() *catalog.View
-	Now    RetentionTime
-	// ReportDamage is told of a base that proves to be damaged.
-	ReportDamage func(contents.PieceID)
-
-	// toDelete has the keys of the expired objects.
-	toDelete []string
-	// nextExpiry is when the next object will expire, or zero if none will.
-	nextExpiry time.Time
-	// markerErr is the first failure to write a marker, and readErr the first to read a base.
-	markerErr, readErr error
-}
-
 // visit writes the markers that one history needs, and adds its expired objects to r.toDelete.
 func (r *RetentionPass) visit(ctx context.Context, history *contents.History) {
-	// A group that this catalog has never contained does not count as deleted.
+	// A group that this catalog never contained does not count as deleted.
 	deleted := contents.IsDeleted(r.View(), history.Pieces[0].Group)
 	if deleted {
 		r.markEnded(ctx, history)
@@ -105,7 +123,7 @@ func (r *RetentionPass) visit(ctx context.Context, history *contents.History) {
 	}
 }
 
-// markEnded writes the end marker of a deleted group and adds it to history, unless it has one. A
+// markEnded writes the end marker of a deleted group and adds it to history, unless one exists. A
 // marker in the future does not count, or a clock that was ahead would keep the data for that long.
 func (r *RetentionPass) markEnded(ctx context.Context, history *contents.History) {
 	now := r.Now.Wall.UnixMilli()
@@ -125,7 +143,8 @@ func (r *RetentionPass) markEnded(ctx context.Context, history *contents.History
 	}
 }
 
-// putMarker stores a marker, and reports whether it has. After one failure it tries no others.
+// putMarker stores a marker, and reports whether that succeeded. After one failure it tries no
+// others.
 func (r *RetentionPass) putMarker(ctx context.Context, e records.Extent) bool {
 	if r.markerErr == nil {
 		r.markerErr = PutEmpty(ctx, r.Target, e)
@@ -133,12 +152,12 @@ func (r *RetentionPass) putMarker(ctx context.Context, e records.Extent) bool {
 	return r.markerErr == nil
 }
 
-// PutEmpty stores an object whose name carries all its information.
+// PutEmpty stores an object whose key carries all its information.
 func PutEmpty(ctx context.Context, t *local.Target, e records.Extent) error {
 	return t.PutPiece(ctx, e, func(*records.ObjectWriter) error { return nil })
 }
 
-// safelyExpired is like expiredPieces, but first verifies the oldest base that stays, since
+// safelyExpired is like ExpiredPieces, but first verifies the oldest base that stays, since
 // restores will depend on it once the older bases are gone. If that base is damaged, the expired
 // pieces are computed again as if it did not exist.
 func (r *RetentionPass) safelyExpired(
@@ -175,29 +194,4 @@ func (r *RetentionPass) safelyExpired(
 		return nil, due, fmt.Errorf("read %s: %w", oldestKept.Key, err)
 	}
 	return expired, due, nil
-}
-
-// retention deletes the objects that no restore within the retention period needs.
-type retention struct {
-	*local.Node
-	reconciler *timeline.Reconciler
-	audits     *audits
-}
-
-// Retain applies the retention.
-func (r *retention) Retain(ctx context.Context, t *local.Target) (next time.Time, _ error) {
-	now, clocksDiffer := r.readClocks(ctx, t)
-	if lag := now.Wall.Sub(now.Slowest); lag > maxLagUnlogged && clocksDiffer == nil {
-		r.Log.Warn("old objects of the backup are kept longer, because a node was down or a clock has jumped",
-			"by_up_to", min(lag, t.Keep()).Round(time.Second))
-	}
-	next, err := ApplyRetention(ctx, RetentionPass{Target: t, View: r.Host.View, Now: now, ReportDamage: r.audits.ReportDamage})
-	return next, cmp.Or(err, clocksDiffer)
-}
-
-// mayApplyRetention reports whether this node may apply the retention. It must lead group 0. If
-// group 0 was ever recovered from a lost quorum, the folder must also be known to agree with that
-// recovery (isReconciled).
-func (r *retention) mayApplyRetention() bool {
-	return r.Leads(wire.MetadataGroup) && r.reconciler.IsReconciled(r.Host.View())
 }

@@ -11,14 +11,13 @@ import (
 	"flotilla/server/backup/internal/timeline"
 )
 
-// The floor and the catalog's digest are replaced again and again, and a bucket that limits the
-// versions of an object may come to refuse that. The backup works without them, so such a failure
-// holds nothing up. But it is reported, and tried again so that the report ends with its cause.
-
-// RewriteRetryInterval is the time between two tries.
+// RewriteRetryInterval is the time between two attempts at a failed rewrite.
 const RewriteRetryInterval = time.Minute
 
-// rewrites has the last try of each kind of work that has failed.
+// rewrites replaces the two small objects that are overwritten again and again: the sorted-up-to
+// mark and the catalog's digest. A bucket that limits the versions of an object may come to refuse
+// that. The backup works without them, so such a failure holds nothing up. But it is reported, and
+// retried so that the report ends with its cause.
 type rewrites struct {
 	*local.Node
 	forks *timeline.ForkDetector
@@ -35,40 +34,45 @@ type failedRewrite struct {
 }
 
 // rewrite calls put, which replaces one such object, and records the result under the name work.
-func (f *rewrites) rewrite(ctx context.Context, t *local.Target, work string, put func(context.Context, *local.Target) error) {
+func (r *rewrites) rewrite(
+	ctx context.Context,
+	t *local.Target,
+	work string,
+	put func(context.Context, *local.Target) error,
+) {
 	err := put(ctx, t)
-	if f.Ctx.Err() != nil {
+	if r.Ctx.Err() != nil {
 		return
 	}
-	f.WorkErrors.Record(work, err)
-	f.record(work, failedRewrite{t.Settings, put, time.Now()}, err)
+	r.WorkErrors.Record(work, err)
+	r.record(work, failedRewrite{t.Settings, put, time.Now()}, err)
 }
 
-func (f *rewrites) record(work string, try failedRewrite, err error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (r *rewrites) record(work string, try failedRewrite, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	if err == nil {
-		delete(f.of, work)
+		delete(r.of, work)
 	} else {
-		f.of[work] = try
+		r.of[work] = try
 	}
 }
 
 // retryRewrites repeats the failed rewrites that are due, and drops those that are no longer this
 // node's duty.
-func (f *rewrites) retryRewrites(settings catalog.Backup) {
-	f.mu.Lock()
-	failed := maps.Clone(f.of)
-	f.mu.Unlock()
+func (r *rewrites) retryRewrites(settings catalog.Backup) {
+	r.mu.Lock()
+	failed := maps.Clone(r.of)
+	r.mu.Unlock()
 	for work, try := range failed {
 		switch {
-		case !f.IsCoordinator() || !try.settings.Equal(settings):
-			f.WorkErrors.Record(work, nil)
-			f.record(work, try, nil)
-		case time.Since(try.triedAt) >= RewriteRetryInterval && f.forks.OwnsFolder():
-			err := f.gate.RunWork(work, settings, try.put)
+		case !r.IsCoordinator() || !try.settings.Equal(settings):
+			r.WorkErrors.Record(work, nil)
+			r.record(work, try, nil)
+		case time.Since(try.triedAt) >= RewriteRetryInterval && r.forks.OwnsFolder():
+			err := r.gate.RunWork(work, settings, try.put)
 			try.triedAt = time.Now()
-			f.record(work, try, err)
+			r.record(work, try, err)
 		}
 	}
 }

@@ -3,8 +3,6 @@ package ship
 import (
 	"cmp"
 	"context"
-	"maps"
-	"slices"
 	"time"
 
 	"flotilla"
@@ -17,10 +15,10 @@ import (
 	"flotilla/server/backup/internal/timeline"
 )
 
-// Rounds is the loop that uploads this node's new data. Every shipInterval it checks that the node
-// may write to the folder, and then uploads one pack and starts the snapshots that are due. It does
-// nothing while the cluster has no backup.
-type Rounds struct {
+// rounds is the loop that uploads this node's new data. Each round checks that the node may write
+// to the folder, starts the snapshots that are due, and uploads one pack. It does nothing while the
+// cluster has no backup.
+type rounds struct {
 	*local.Node
 	positions  *progress.Positions
 	forks      *timeline.ForkDetector
@@ -43,46 +41,31 @@ type Rounds struct {
 	waiting bool
 }
 
-// watchCatalog reacts to the changes that the next round would see too late. It records when a
-// restored keyspace gets its name, and asks for a round when a node is given up.
-func (r *Rounds) watchCatalog() {
-	was := r.Host.View()
-	for view := range r.Host.Topology(r.Ctx) {
-		r.packer.noteNamings(was, view)
-		// Nodes that have just been given up must get their markers soon.
-		if len(view.Recovery().Gone) > len(was.Recovery().Gone) {
-			r.trigger.requestRound()
-		}
-		was = view
-	}
-}
-
-// run does a round every shipInterval, and immediately if the last round has left something over.
-// It also polls, so that a round comes early in two cases: the node has started but could not ship
-// yet, or it has become the leader of a keyspace with a backlog. Without that, the changes from
+// run does a round every contents.ShipInterval, and immediately if the last round left something
+// over. It also polls, so that a round comes early in two cases: the node started but could not
+// ship yet, or it became the leader of a keyspace with a backlog. Without that, the changes from
 // before a node's failure would wait for a second interval.
-func (r *Rounds) run() {
+func (r *rounds) run() {
 	defer r.Cancel()
 	defer func() { r.target.Close() }()
 	ticks := time.NewTicker(contents.ShipInterval)
 	defer ticks.Stop()
 
-	file := progress.PositionsFileState{Version: r.positions.Version()}
-	r.waiting = r.positions.Series.Load() != 0
+	r.waiting = r.positions.Series() != 0
 	for last := false; !last; {
 		done := func() {}
 		var poll <-chan time.Time
-		if r.waiting || len(r.packer.ledElsewhere) > 0 {
+		if r.waiting || r.packer.hasBacklogLedElsewhere() {
 			poll = time.After(local.PollInterval)
 		}
 
 		select {
 		case <-poll:
-			if !r.waiting && !slices.ContainsFunc(r.packer.ledElsewhere, r.Leads) {
+			if !r.waiting && !r.packer.hasInheritedBacklog() {
 				continue
 			}
 		case <-ticks.C:
-		case done = <-r.trigger.requests:
+		case done = <-r.trigger.requested():
 		case <-r.Stop:
 			last = true
 		case <-r.Ctx.Done():
@@ -93,21 +76,22 @@ func (r *Rounds) run() {
 			began := time.Now()
 			// Repeat while there is more to ship, but let no request for a round wait for ever.
 			for r.round(r.Ctx) {
-				file = r.positions.StorePositions(file, false)
+				r.positions.Store(false)
 				if time.Since(began) >= progress.StoreInterval || syncutil.Sleep(r.Ctx, time.Millisecond) != nil {
 					break
 				}
 			}
 		})
 		done()
-		r.Guard.Try(guard.NoGroup, local.PanicLabel, func() { file = r.positions.StorePositions(file, last) })
+		r.Guard.Try(guard.NoGroup, local.PanicLabel, func() { r.positions.Store(last) })
 	}
 }
 
 // round ships what is due, and reports whether there is more.
-func (r *Rounds) round(ctx context.Context) (more bool) {
+func (r *rounds) round(ctx context.Context) (more bool) {
 	view := r.Host.View()
-	r.waiting, r.packer.ledElsewhere = false, nil
+	r.waiting = false
+	r.packer.beginRound()
 	if r.positions.SyncSeries() != view.Backup().Series || !r.Host.Serving() {
 		r.waiting = !view.Backup().IsZero()
 		return false
@@ -135,19 +119,19 @@ func (r *Rounds) round(ctx context.Context) (more bool) {
 		r.target = t
 	}
 
-	// Each upload checks the heartbeat too. This spares the work, and puts off the listing of the
-	// folder until its last writer has stopped.
+	// Each upload checks the heartbeat too. Checking here saves building a pack, and puts off the
+	// listing of the folder until its last writer stops.
 	if timeline.RefusalOf(r.heartbeats.LastSighting(r.target).Watch) != nil {
 		r.waiting = true
 		return false
 	}
 
-	// Shut the lost nodes out first. A failure must not hold up checkHistory, without which the
+	// Shut the lost nodes out first. A failure must not hold up CheckHistory, without which the
 	// retention could not free a full bucket.
 	markErr := r.gone.ShutOutGone(ctx, r.target)
 
-	// Ship nothing until the folder is known to hold this cluster's history (ownsFolder). The check
-	// can make the cluster change to another folder, so the settings are compared again after it.
+	// Ship nothing until the folder is known to hold this cluster's history. The check can move the
+	// cluster to another folder, so the settings are compared again after it.
 	err := r.forkCheck.CheckHistory(ctx, r.target)
 	if err != nil && ctx.Err() == nil {
 		r.WorkErrors.Record(local.WorkShipping, err)
@@ -166,10 +150,10 @@ func (r *Rounds) round(ctx context.Context) (more bool) {
 	return r.packer.ShipPack(ctx, r.target, view)
 }
 
-// findNew marks the keyspaces that have changed in the catalog, so that the next pack checks them.
-// That is needed because a new keyspace must get a base even if it is never written to. findNew
-// also forgets what is recorded about deleted keyspaces.
-func (r *Rounds) findNew(view *catalog.View) {
+// findNew marks the keyspaces whose row in the catalog changed, so that the next pack checks them.
+// A new keyspace must get a base even if it is never written to. findNew also forgets what is
+// recorded about deleted keyspaces.
+func (r *rounds) findNew(view *catalog.View) {
 	now, deleted := time.Now().UnixMilli(), false
 	for g := range view.ChangedSince(r.seen) {
 		deleted = deleted || g.Deleted
@@ -179,10 +163,23 @@ func (r *Rounds) findNew(view *catalog.View) {
 	}
 	r.seen, r.seenAt = view, now
 	if deleted {
-		r.positions.Forget(func(id flotilla.GroupID) bool { return contents.IsDeleted(view, id) })
-		r.audits.forget(func(id flotilla.GroupID) bool { return contents.IsDeleted(view, id) })
-		maps.DeleteFunc(r.packer.gaps, func(id flotilla.GroupID, _ flotilla.Index) bool {
-			return contents.IsDeleted(view, id)
-		})
+		isDeleted := func(id flotilla.GroupID) bool { return contents.IsDeleted(view, id) }
+		r.positions.Forget(isDeleted)
+		r.audits.forget(isDeleted)
+		r.packer.forget(isDeleted)
+	}
+}
+
+// watchCatalog reacts to the changes that the next round would see too late. It records when a
+// restored keyspace gets its name, and asks for a round when a node is given up.
+func (r *rounds) watchCatalog() {
+	was := r.Host.View()
+	for view := range r.Host.Topology(r.Ctx) {
+		r.packer.noteNamings(was, view)
+		// Nodes that were just given up must get their markers soon.
+		if len(view.Recovery().Gone) > len(was.Recovery().Gone) {
+			r.trigger.requestRound()
+		}
+		was = view
 	}
 }

@@ -8,10 +8,11 @@ import (
 )
 
 // runsOf divides the sections of one group into runs, each of which becomes one object. A base is a
-// run of its own, and consecutive changes share a run unless their times go backwards. Changes that
-// earlier sections cover are dropped, unless they are from another time. Those may be of a second
-// writer. So both they and the section that covers them stand alone, and a reader sees their times
-// as it did in the packs (checkOverlaps).
+// run of its own, and consecutive changes share a run unless their times go backwards.
+//
+// Changes that an earlier section covers are dropped, unless their times differ from its times.
+// They may then come from a second writer. So both sections count as contested and get an object
+// each, in which a reader sees their times as it did in the packs.
 func runsOf(sections []records.LocatedSection) (runs [][]records.LocatedSection) {
 	slices.SortFunc(sections, func(a, b records.LocatedSection) int {
 		return contents.CompareExtents(a.Extent, b.Extent)
@@ -52,7 +53,7 @@ func runsOf(sections []records.LocatedSection) (runs [][]records.LocatedSection)
 // a fall within an object would hide a wrong clock from it.
 //
 // To begin a new object with that section would not be enough. The fall may lie within the section.
-// And if another sorting has stored the same changes undivided, a timeline skips an object that
+// And if another sorting stored the same changes undivided, contents.TimeOrder skips an object that
 // ends where that one does.
 func splitRun(run []records.LocatedSection, contested map[records.Extent]bool) (runs [][]records.LocatedSection) {
 	var times contents.TimeOrder

@@ -13,11 +13,11 @@ var shipNowService = peerrpc.NewService("backup.hurry", peerrpc.Empty, peerrpc.E
 
 // roundTrigger passes requests for an early round to the loop of the rounds.
 type roundTrigger struct {
-	// requests carries functions that the loop calls after the round.
 	requests chan func()
 }
 
-// shipNow asks for a round immediately, and waits for its end, but no longer than shipNowTimeout.
+// shipNow asks for an immediate round, and waits for its end, but no longer than
+// local.ShipNowTimeout.
 func (t *roundTrigger) shipNow(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, local.ShipNowTimeout)
 	defer cancel()
@@ -38,6 +38,9 @@ func (t *roundTrigger) serveShipNow(ctx context.Context, _ flotilla.NodeID, none
 func (t *roundTrigger) requestRound() {
 	select {
 	case t.requests <- func() {}:
-	default: // A round has been asked for already.
+	default: // A round is already requested.
 	}
 }
+
+// requested returns the channel of the requests. The receiver calls each function after its round.
+func (t *roundTrigger) requested() <-chan func() { return t.requests }

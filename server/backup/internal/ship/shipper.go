@@ -2,7 +2,6 @@ package ship
 
 import (
 	"log/slog"
-	"time"
 
 	"flotilla"
 	"flotilla/internal/admin/ops"
@@ -11,11 +10,6 @@ import (
 	"flotilla/server/backup/internal/progress"
 	"flotilla/server/backup/internal/timeline"
 	"flotilla/server/keyspaces"
-)
-
-const (
-	// LateAfter is the lag from which status says that a keyspace's backup is behind.
-	LateAfter = time.Minute
 )
 
 // Shipper is the set of jobs that carry out the continuous backup at one node. Each job owns its
@@ -28,7 +22,7 @@ type Shipper struct {
 	timeline.Jobs
 
 	trigger     *roundTrigger
-	rounds      *Rounds
+	rounds      *rounds
 	Packer      *packer
 	UploadJobs  *uploadJobs
 	Saver       *snapshotSaver
@@ -96,7 +90,7 @@ func (s *Shipper) createUploaders() {
 		gaps:        map[flotilla.GroupID]flotilla.Index{},
 		namingTimes: map[flotilla.GroupID]int64{},
 	}
-	s.rounds = &Rounds{
+	s.rounds = &rounds{
 		Node:       s.Node,
 		positions:  s.Positions,
 		forks:      s.Forks,

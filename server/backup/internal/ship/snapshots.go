@@ -22,8 +22,8 @@ import (
 	"flotilla/server/backup/internal/timeline"
 )
 
-// SnapshotRate is how many bytes a second the snapshots of one group may add to the backup, as long
-// as the settings allow so long an interval.
+// SnapshotRate is how many bytes a second the snapshots of one group may add to the backup, unless
+// the settings demand a shorter interval.
 const SnapshotRate = 100 << 10
 
 // snapshotSaver uploads snapshots of the catalog and of the other groups that are not keyspaces.
@@ -37,17 +37,28 @@ type snapshotSaver struct {
 	rewrites   *rewrites
 
 	mu sync.Mutex
-	// savedBytes has the size of the last snapshot that this node has saved of a group.
+	// savedBytes is the size of the last snapshot that this node saved of each group.
 	savedBytes map[flotilla.GroupID]int64
-	// lastCatalog is the catalog that this node knows to be saved, or nil. lastCatalogSeries is the
-	// backup's Series at that time, a number that changes when the backup starts over.
+	// lastCatalog is the catalog that this node knows to be saved in the series lastCatalogSeries,
+	// or nil.
 	lastCatalog       *catalog.View
 	lastCatalogSeries uint64
-	// catalogs uploads the catalogs. The keys of hurried are the groups whose next snapshot is not
-	// to wait for its interval. mu guards neither.
+	// catalogs uploads the catalogs. hurried contains the groups whose next snapshot does not wait
+	// for its interval. mu guards neither.
 	catalogs CatalogWriter
 	hurried  sync.Map
 }
+
+// hurry makes the next round save the group g if it changed, without waiting for its interval.
+func (s *snapshotSaver) hurry(g flotilla.GroupID) { s.hurried.Store(g, nil) }
+
+// checkAnchors reports whether the objects on which the newest catalog builds are intact.
+func (s *snapshotSaver) checkAnchors(ctx context.Context, t *local.Target) (intact bool, _ error) {
+	return s.catalogs.checkAnchors(ctx, t)
+}
+
+// forgetLastCatalog makes the next round compare the catalog with the newest saved one.
+func (s *snapshotSaver) forgetLastCatalog() { s.setLastCatalog(nil, 0) }
 
 func (s *snapshotSaver) setSavedBytes(g flotilla.GroupID, size int64) {
 	s.mu.Lock()
@@ -85,16 +96,13 @@ func (s *snapshotSaver) lastCatalogOf(series uint64) *catalog.View {
 
 // saveOtherGroups starts jobs that save snapshots of the groups that are not keyspaces.
 //
-// The catalog is saved by the coordinator, which is the node that maintains the whole backup. It
-// does so whenever the catalog has changed in more than the placement of replicas. Each other group
-// is saved by its leader, once it has changed and its saveInterval has passed.
-//
-// A node that does not have one of these duties records a nil error for it, which clears an earlier
-// failure.
+// The coordinator saves the catalog whenever it changes in more than the placement of replicas.
+// Each other group is saved by its leader after a change, at most once in its saveInterval. A node
+// that is relieved of one of these duties clears its last error for it.
 func (s *snapshotSaver) saveOtherGroups(t *local.Target, view *catalog.View) {
 	if !s.IsCoordinator() {
 		s.WorkErrors.Record(local.WorkCatalog, nil)
-		s.setLastCatalog(nil, 0) // Another coordinator may save another catalog meanwhile.
+		s.forgetLastCatalog() // Another coordinator may save another catalog meanwhile.
 		s.catalogs.forget()
 	} else if s.maySaveCatalog(view) {
 		s.saveCatalog(t, view)
@@ -107,13 +115,13 @@ func (s *snapshotSaver) saveOtherGroups(t *local.Target, view *catalog.View) {
 			continue
 		}
 		r, _ := s.Host.Replica(g.ID)
-		// A group is unverified until its log is known to agree with what the backup has of it.
+		// A group is unverified until its log is known to agree with its backup.
 		if r.Leader != s.Host.NodeID() || r.Err != nil || s.forks.IsUnverified(g.ID) {
 			continue
 		}
 		leads = true
 		at, known, _ := s.positions.Position(g.ID)
-		// The group was never saved, or an audit of the bucket has not found its snapshot.
+		// The group was never saved, or an audit did not find its snapshot.
 		missing := !known || s.audits.of(g.ID).Baseless
 		// Entries without a command, as after an election, lose nothing by waiting.
 		interval := time.Duration(t.Settings.EverySeconds) * time.Second
@@ -122,7 +130,7 @@ func (s *snapshotSaver) saveOtherGroups(t *local.Target, view *catalog.View) {
 		}
 		_, isHurried := s.hurried.LoadAndDelete(g.ID)
 		if missing || (r.Applied > at.Index && (isHurried || at.SnapshotOlderThan(interval))) {
-			s.uploadJobs.beginJob(g.ID, local.WorkSnapshots, snapshotTimeout, func(ctx context.Context) error {
+			s.uploadJobs.Begin(g.ID, local.WorkSnapshots, snapshotTimeout, func(ctx context.Context) error {
 				_, err := s.SaveGroup(ctx, t, g.ID)
 				return err
 			})
@@ -133,9 +141,9 @@ func (s *snapshotSaver) saveOtherGroups(t *local.Target, view *catalog.View) {
 	}
 }
 
-// saveCatalog starts a job that saves the catalog. It does nothing if this node has saved an
-// equivalent catalog, unless an audit of the bucket has found that one missing, or it must be
-// replaced by a whole one.
+// saveCatalog starts a job that saves the catalog. It does nothing if this node already saved an
+// equivalent catalog, unless an audit found that one missing, or it must be replaced by a whole
+// one.
 func (s *snapshotSaver) saveCatalog(t *local.Target, view *catalog.View) {
 	s.mu.Lock()
 	tookOver := s.lastCatalog == nil
@@ -150,10 +158,11 @@ func (s *snapshotSaver) saveCatalog(t *local.Target, view *catalog.View) {
 		return
 	}
 
-	// The audit checks only groups that have a position, which saving gives to group 0.
+	// A new coordinator may rely on its predecessor's catalog only if audits check that, and they
+	// check only groups with a position.
 	_, audited, _ := s.positions.Position(wire.MetadataGroup)
 	mayBeSaved := tookOver && audited && !lost
-	s.uploadJobs.beginJob(wire.MetadataGroup, local.WorkCatalog, jobTimeout, func(ctx context.Context) error {
+	s.uploadJobs.Begin(wire.MetadataGroup, local.WorkCatalog, jobTimeout, func(ctx context.Context) error {
 		isSaved := false
 		if mayBeSaved {
 			newest, found := FindCatalog(ctx, t, view)
@@ -216,11 +225,11 @@ func catalogsDiffer(was, now *catalog.View) bool {
 }
 
 // SaveGroup uploads a snapshot of a group, and returns its key. That key must be chosen before the
-// snapshot is made, but the snapshot's log index is known only afterwards. So the key has the index
-// that was applied just before.
+// snapshot is made, but the snapshot's log index is known only afterwards. So the key contains the
+// index that was applied just before.
 func (s *snapshotSaver) SaveGroup(ctx context.Context, t *local.Target, id flotilla.GroupID) (key string, err error) {
-	// The keys order the catalogs. A node that has just restarted would choose one from its old
-	// state, and then store the present state under it. So it catches up first.
+	// The keys order the catalogs. A node that just restarted would choose one from its old state,
+	// and then store the present state under it. So it catches up first.
 	if id == wire.MetadataGroup {
 		if err := inside.CatchUp(ctx, s.Host, catalogsync.ModeOf(ctx)); err != nil {
 			return "", fmt.Errorf("group %d: %w", id, err)
@@ -245,8 +254,8 @@ func (s *snapshotSaver) SaveGroup(ctx context.Context, t *local.Target, id floti
 		err = t.PutPiece(ctx, e, func(w *records.ObjectWriter) error { return w.Add(e, tied, export) })
 	} else {
 		tied := records.Ties{Parent: s.parentOfCatalog()}
-		// A catalog has no revision, so the field carries its deletionMark. Readers find the
-		// deletions by that.
+		// A catalog needs no revision, so the field carries a mark by which readers find the
+		// deletions.
 		e.Revision = contents.DeletionMark(s.Host.View())
 		e.To = s.catalogIndex(t, r.Applied)
 		var file bytes.Buffer
@@ -270,9 +279,9 @@ func (s *snapshotSaver) parentOfCatalog() records.ParentHash {
 	return records.ParentHashAfterCatalog(saved.Index)
 }
 
-// catalogIndex returns the index for the key of a catalog, given the one that group 0 has applied.
-// A recovery compares it with View.Applied, which does not count empty entries. So those are left
-// out here too, unless the key would then sort before that of the last saved catalog.
+// catalogIndex returns the index for the key of a catalog, given the applied index of group 0. A
+// recovery compares it with View.Applied, which does not count empty entries. So those are left out
+// here too, unless the key would then sort before the last saved catalog's.
 //
 // An unchanged catalog that ends a run keeps the index of the diff that it replaces, and sorts
 // after that by its time. View.Applied would count the command of each election since.
@@ -290,7 +299,7 @@ func (s *snapshotSaver) catalogIndex(t *local.Target, applied wire.Index) wire.I
 }
 
 // tiesOfSnapshot returns the ties of a snapshot of a group that is neither a keyspace nor group 0.
-// Both name its last command, and are zero if the group has never had one.
+// Both name its last command, and are zero if there is none.
 func (s *snapshotSaver) tiesOfSnapshot(e records.Extent) (tied records.Ties) {
 	for index := e.To; index > 0 && tied.Last.Index == 0; index-- {
 		commands, _, err := s.Host.Group(e.Group).Commands(index-1, index, 1)
@@ -305,14 +314,12 @@ func (s *snapshotSaver) tiesOfSnapshot(e records.Extent) (tied records.Ties) {
 }
 
 // maySaveCatalog reports whether the coordinator may save its catalog. An acting coordinator may do
-// so only if its catalog is newer than the saved one, or if an audit has found that the saved one
-// is missing (Baseless).
+// so only if its catalog is newer than the saved one, or if an audit found the saved one missing.
 func (s *snapshotSaver) maySaveCatalog(view *catalog.View) bool {
 	meta, _ := s.Host.Replica(wire.MetadataGroup)
 	saved, _, _ := s.positions.Position(wire.MetadataGroup)
 	// In any case the local replica of group 0 must be healthy, and known to continue the history
-	// in the folder. That is not known while the group is unverified, which means that its log has
-	// yet to be compared with the folder, or before isReconciled holds.
+	// in the folder.
 	return meta.Err == nil && !s.forks.IsUnverified(wire.MetadataGroup) && s.reconciler.IsReconciled(view) &&
 		(s.Leads(wire.MetadataGroup) || meta.Applied > saved.Index || s.audits.of(wire.MetadataGroup).Baseless)
 }

@@ -21,46 +21,49 @@ import (
 	"flotilla/server/backup/internal/timeline"
 )
 
-// An operator who stops the backup may tear the cluster down next. So the backup stops only after
-// each group's leader has uploaded all writes from before the request, and has found them in a
-// listing of the bucket.
-
 const (
-	// A stop waits up to lateAfter for a group. It gives up sooner if the group has had no leader,
-	// or failing uploads, for stopWait. stopPoll is the pause between two questions to a leader.
+	// A stop waits up to LateAfter for a group. It gives up sooner if the group is without a
+	// leader, or its uploads fail, for stopWait. stopPoll is the pause between two requests to a
+	// leader.
 	stopWait = 5 * time.Second
 	stopPoll = 100 * time.Millisecond
 	// stopConcurrency is how many groups a stop checks at a time.
 	stopConcurrency = 64
-	// stopLookTries is how often a leader waits shipNowTimeout for a look before it replies.
+	// stopLookTries is how often a leader waits local.ShipNowTimeout for a look before it replies.
 	stopLookTries = 3
 )
 
 // lastWritesService asks a group's leader to upload the group's writes up to an index.
 var lastWritesService = peerrpc.NewService(
-	"backup.lastwrites", peerrpc.Record[LastWritesRequest](&local.Codec), peerrpc.Record[lastWritesReply](&local.Codec),
+	"backup.lastwrites",
+	peerrpc.Record[LastWritesRequest](&local.Codec),
+	peerrpc.Record[lastWritesReply](&local.Codec),
 )
 
+// LastWritesRequest is the request of lastWritesService.
 type LastWritesRequest struct {
 	Group flotilla.GroupID
-	// Index is 0 in the first request, and then that of the first reply. A busy group is always
-	// ahead of its backup, so the goal must not move.
+	// Index is 0 in the first request, and then the index in the first reply. A busy group is
+	// always ahead of its backup, so the goal must not move.
 	Index flotilla.Index
 	// Catalog is the caller's index of group 0. A leader with an older catalog might answer for an
 	// earlier location of the backup, or not know that a restored keyspace is in use.
 	Catalog flotilla.Index
 }
 
-// lastWritesReply is zero unless the node leads the group, has a quorum, and has the catalog.
+// lastWritesReply is zero unless the node leads the group, reaches a quorum, and knows the caller's
+// catalog.
 type lastWritesReply struct {
 	Leads bool
-	// Index is that of the request. For 0, it covers all writes acknowledged before the call.
+	// Index repeats the request's. If that is 0, it covers all writes acknowledged before the call.
 	Index flotilla.Index
 	// IsShipped says that the backup reaches Index, and Failing that the node's uploads fail.
 	IsShipped, Failing bool
 }
 
-// stopper ends the backup.
+// stopper ends the backup. An operator who stops the backup may tear the cluster down next. So the
+// backup stops only after each group's leader uploaded all writes from before the request, and
+// found them in a listing of the bucket.
 type stopper struct {
 	*local.Node
 	positions  *progress.Positions
@@ -72,8 +75,8 @@ type stopper struct {
 	trigger    *roundTrigger
 }
 
-// ForceStop ends the backup even if it lacks acknowledged writes, which Configure refuses. The
-// nodes first upload what they can within a second.
+// ForceStop ends the backup even if acknowledged writes are missing from it, which Configure
+// refuses. The nodes first upload what they can within a second.
 func (s *stopper) ForceStop(ctx context.Context) error {
 	return s.stopAfter(ctx, func(context.Context) error { return nil })
 }
@@ -100,13 +103,13 @@ func (s *stopper) stopAfter(ctx context.Context, check func(context.Context) err
 	return inside.Admin(s.Host).SetBackup(ctx, catalog.Backup{})
 }
 
-// awaitAllShipped waits until the backup has every write that was acknowledged before the call. It
-// fails with CodeUnsafe at the first group for which that is not confirmed in time.
+// awaitAllShipped waits until the backup contains every write that was acknowledged before the
+// call. It fails with CodeUnsafe at the first group for which that is not confirmed in time.
 func (s *stopper) awaitAllShipped(ctx context.Context) error {
 	checks, running := errgroup.WithContext(ctx)
 	checks.SetLimit(stopConcurrency)
 	for g := range s.Host.View().Live() {
-		// The successor of an unfinished restore has had no client yet.
+		// No client can have written to the successor of an unfinished restore.
 		if g.Stage().AwaitsName() || running.Err() != nil {
 			continue
 		}
@@ -115,7 +118,7 @@ func (s *stopper) awaitAllShipped(ctx context.Context) error {
 		})
 	}
 	err := checks.Wait()
-	// A request that is cancelled has skipped groups, and has learned nothing about the others.
+	// A cancelled request skipped some groups, and learned nothing about the others.
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -173,12 +176,14 @@ func (s *stopper) ServeLastWrites(
 	}
 	if !s.coverage.hasShippedAnyGroup(id, reply.Index) {
 		// A snapshot that is under way may be enough.
-		if s.Host.View().NameOf(id) == "" && !s.uploadJobs.has(id) {
-			s.saver.hurried.Store(id, nil)
+		if s.Host.View().NameOf(id) == "" && !s.uploadJobs.isRunning(id) {
+			s.saver.hurry(id)
 		}
 		s.trigger.shipNow(ctx)
 	}
-	reply.Failing = s.WorkErrors.First(local.WorkShipping, local.WorkKeyspace, local.WorkBases, local.WorkCatalog, local.WorkSnapshots) != ""
+	reply.Failing = s.WorkErrors.First(
+		local.WorkShipping, local.WorkKeyspace, local.WorkBases, local.WorkCatalog, local.WorkSnapshots,
+	) != ""
 	if !s.coverage.hasShippedAnyGroup(id, reply.Index) {
 		return reply, nil
 	}
@@ -190,12 +195,12 @@ func (s *stopper) ServeLastWrites(
 		err = s.looks.confirmStored(ctx, at)
 	}
 	reply.IsShipped = err == nil
-	reply.Failing = reply.Failing || (err != nil && err != errLookPending && err != errMissingAtLocation)
+	reply.Failing = reply.Failing || isLookFailure(err)
 	return reply, nil
 }
 
-// confirmLead reports whether this node leads the group of request, and has all its acknowledged
-// writes, as well as the caller's catalog.
+// confirmLead reports whether this node leads the group of request, has applied all its
+// acknowledged writes, and knows the caller's catalog.
 func (s *stopper) confirmLead(ctx context.Context, request LastWritesRequest) bool {
 	id := request.Group
 	if r, here := s.Host.Replica(id); !here || (r.Leader != wire.NoNode && !s.Leads(id)) {
@@ -211,7 +216,7 @@ func (s *stopper) confirmLead(ctx context.Context, request LastWritesRequest) bo
 	return hasCatalog() && inside.Group(s.Host.Group(id)).CatchUp(ctx) == nil && s.Leads(id)
 }
 
-// lastWriteOf returns the index that the backup must reach to have the local replica's state.
+// lastWriteOf returns the index that the backup must reach to contain the local replica's state.
 func (s *stopper) lastWriteOf(id flotilla.GroupID) flotilla.Index {
 	if id == wire.MetadataGroup {
 		return s.Host.View().Applied
@@ -223,8 +228,8 @@ func (s *stopper) lastWriteOf(id flotilla.GroupID) flotilla.Index {
 	return inside.Group(s.Host.Group(id)).LastCommand()
 }
 
-// refuseStop returns the error that refuses a stop because of the group g. It takes the reason from
-// last, which is the latest reply of g's leader, or zero if no leader has replied.
+// refuseStop returns the error that refuses a stop because of the group g. last is the latest reply
+// of g's leader, or zero if no leader replied.
 func refuseStop(g *catalog.Group, last lastWritesReply) error {
 	what := fmt.Sprint("group ", g.ID)
 	if g.Name != "" {
@@ -233,7 +238,8 @@ func refuseStop(g *catalog.Group, last lastWritesReply) error {
 	var why string
 	switch {
 	case !last.Leads:
-		why = fmt.Sprintf("no leader of %s has confirmed the upload of its last writes, which needs a quorum and version 0.11", what)
+		why = fmt.Sprintf("no leader of %s has confirmed the upload of its last writes, "+
+			"which needs a quorum and version 0.11", what)
 	case last.Failing:
 		why = fmt.Sprintf("uploads fail, and the last writes of %s may be missing", what)
 	default:

@@ -12,27 +12,14 @@ import (
 	"flotilla/server/backup/internal/local"
 )
 
-// uploadJobs tracks the uploads that run in the background. A group has at most one such job.
-//
-// The Shipper uploads (ships) new data to the backup's bucket in short periodic rounds. Two kinds
-// of objects are too large for a round, and get a job: the base of a large keyspace, which is a
-// full copy of it, and the snapshot of a group that is not a keyspace.
-//
-// This file uses these terms of the package:
-//   - A target is the destination of the backup, with its settings.
-//   - An extent says which part of a group's history an object holds.
-//   - A position says how far a group has been shipped. After an upload, announce records the new
-//     position and tells the other nodes.
-//   - An audit compares the bucket with what should be there. It sets Baseless for a group whose
-//     base or snapshot is missing.
-//   - A parent hash is stored with an object, so that objects of different histories are not
-//     combined.
+// uploadJobs runs the uploads that are too large for a round: the base of a large keyspace, and the
+// snapshot of a group that is not a keyspace. At most one job runs for each group.
 type uploadJobs struct {
 	*local.Node
 
-	Mu      sync.Mutex
-	Running map[flotilla.GroupID]bool
-	// failed has the time at which a group's last job has failed.
+	mu      sync.Mutex
+	running map[flotilla.GroupID]bool
+	// failed records when a group's last job failed.
 	failed map[flotilla.GroupID]time.Time
 }
 
@@ -46,48 +33,48 @@ const (
 	// snapshotTimeout is the time limit for saving a group that is not a keyspace. It is fixed,
 	// because the size of such a group is not known in advance.
 	snapshotTimeout = time.Hour
-	// jobBackoff is how long a group waits after its job has failed, so that it does not starve
-	// the others.
+	// jobBackoff is how long a group waits after a failed job, so that it does not starve the
+	// others.
 	jobBackoff = 4 * contents.ShipInterval
 )
 
-func (j *uploadJobs) has(g flotilla.GroupID) bool {
-	j.Mu.Lock()
-	defer j.Mu.Unlock()
-	return j.Running[g]
+func (j *uploadJobs) isRunning(g flotilla.GroupID) bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.running[g]
 }
 
 // areIdle reports whether no job runs, and none is about to be retried. A failed job is retried
-// after jobBackoff. If twice that time has passed without a retry, the job is not needed any more.
+// after jobBackoff. If twice that time passes without a retry, the job is no longer needed.
 func (j *uploadJobs) areIdle() bool {
-	j.Mu.Lock()
-	defer j.Mu.Unlock()
+	j.mu.Lock()
+	defer j.mu.Unlock()
 	for _, at := range j.failed {
 		if time.Since(at) < 2*jobBackoff {
 			return false
 		}
 	}
-	return len(j.Running) == 0
+	return len(j.running) == 0
 }
 
-// beginJob runs do in the background as the job of group g. work names the kind of job in reports
-// of errors.
+// Begin runs do in the background as the job of group g. work names the kind of job in reports of
+// errors.
 //
-// It does nothing if g has a job already. Unless g is group 0, it also does nothing if g's last job
-// has just failed, or if too many jobs run. The next round then tries again.
-func (j *uploadJobs) beginJob(g flotilla.GroupID, work string, timeout time.Duration, do func(context.Context) error) {
-	j.Mu.Lock()
-	defer j.Mu.Unlock()
-	if j.Running == nil {
-		j.Running = map[flotilla.GroupID]bool{}
+// It does nothing if a job of g is running. Unless g is group 0, it also does nothing if g's last
+// job just failed, or if too many jobs run. The next round then tries again.
+func (j *uploadJobs) Begin(g flotilla.GroupID, work string, timeout time.Duration, do func(context.Context) error) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.running == nil {
+		j.running = map[flotilla.GroupID]bool{}
 		j.failed = map[flotilla.GroupID]time.Time{}
 	}
-	mustWait := len(j.Running) >= maxJobs || time.Since(j.failed[g]) < jobBackoff
-	if j.Running[g] || (mustWait && g != wire.MetadataGroup) {
+	mustWait := len(j.running) >= maxJobs || time.Since(j.failed[g]) < jobBackoff
+	if j.running[g] || (mustWait && g != wire.MetadataGroup) {
 		return
 	}
 
-	j.Running[g] = true
+	j.running[g] = true
 	maps.DeleteFunc(j.failed, func(_ flotilla.GroupID, at time.Time) bool {
 		return time.Since(at) >= jobBackoff
 	})
@@ -98,9 +85,9 @@ func (j *uploadJobs) beginJob(g flotilla.GroupID, work string, timeout time.Dura
 		if j.Ctx.Err() == nil {
 			j.WorkErrors.Record(work, err)
 		}
-		j.Mu.Lock()
-		defer j.Mu.Unlock()
-		delete(j.Running, g)
+		j.mu.Lock()
+		defer j.mu.Unlock()
+		delete(j.running, g)
 		delete(j.failed, g)
 		if err != nil {
 			j.failed[g] = time.Now()

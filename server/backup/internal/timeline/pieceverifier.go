@@ -246,18 +246,40 @@ func (v *pieceVerifier) wasOverwritten(pending UnverifiedPiece) bool {
 func (v *pieceVerifier) JudgeLastEntry(pending UnverifiedPiece, stored *StoredEnds) PieceVerdict {
 	end := pending.Last
 	commands, last, err := v.Host.Group(end.Group).Commands(max(end.To, 1)-1, end.To, 1)
-	if err != nil || last != end.To {
-		return PieceAccepted // The log has nothing to compare.
+	g, _ := v.Host.View().FindGroup(end.Group)
+	entry := localEntry{
+		isInLog:    err == nil && last == end.To,
+		command:    local.LastOf(commands),
+		isSetAside: g.Stage().IsSetAside(),
 	}
-	command := local.LastOf(commands)
+	return entry.judge(pending, func() (contents.StoredCommand, error) { return stored.commandAt(end) })
+}
+
+// localEntry is the entry of the local log at the index where a keyspace's piece ends.
+type localEntry struct {
+	// isInLog is false if the entry is compacted, or beyond the committed part of the log.
+	isInLog bool
+	// command is the entry's last command, or zero if the entry is empty.
+	command flotilla.Command
+	// isSetAside is true if the keyspace is set aside, and no longer owns its name.
+	isSetAside bool
+}
+
+// judge compares the entry with the end of the piece. It calls readStored only if the times leave a
+// doubt. If nothing proves a fork, it accepts the piece.
+func (e localEntry) judge(pending UnverifiedPiece, readStored func() (contents.StoredCommand, error)) PieceVerdict {
+	if !e.isInLog {
+		return PieceAccepted // There is nothing to compare.
+	}
+	end, command := pending.Last, e.command
 	proposedAt := local.TimeIn(command.Data)
 	if end.Revision <= contents.EmptyRevision && end.Kind == records.KindBase && proposedAt <= end.Last {
 		return PieceAccepted // The piece has no write that could be lost.
-	} else if len(commands) > 0 && proposedAt == end.Last {
+	} else if command.Index != 0 && proposedAt == end.Last {
 		return PieceAccepted
 	}
 
-	theirs, err := stored.commandAt(end)
+	theirs, err := readStored()
 	if err != nil {
 		return pieceUndecided
 	}
@@ -270,8 +292,7 @@ func (v *pieceVerifier) JudgeLastEntry(pending UnverifiedPiece, stored *StoredEn
 	// A release before 0.8 has encrypted the piece, so only the times are left. The clock of a
 	// command's proposer may have been a little ahead, and the base of a keyspace that has lost
 	// its name is dated back (baseOf).
-	g, _ := v.Host.View().FindGroup(end.Group)
-	mayBeDatedBack := end.Kind == records.KindBase && g.Stage().IsSetAside()
+	mayBeDatedBack := end.Kind == records.KindBase && e.isSetAside
 	if !mayBeDatedBack && end.Last < pending.StartedAt && proposedAt > end.Last+contents.OrdinarySkew {
 		return PieceDiffersFromLog
 	}

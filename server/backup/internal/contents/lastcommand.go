@@ -18,18 +18,6 @@ type StoredCommand struct {
 	ID   records.CommandID
 }
 
-// IsSame compares c with a command of a keyspace's log. isKnown is false if c does not tell.
-func (c StoredCommand) IsSame(hash records.ParentHash, id records.CommandID) (isSame, isKnown bool) {
-	switch {
-	case c.Hash != records.ParentHash{}:
-		return c.Hash == hash, true
-	case c.ID == records.CommandID{}:
-		return false, false
-	}
-	// After a revert, another command can have the same index and term, so it takes a time.
-	return c.ID == id && id.Time != 0, c.ID != id || id.Time != 0
-}
-
 // CommandAtEnd returns what can be read of the command at the last index of a keyspace's piece.
 func (r *Reader) CommandAtEnd(ctx context.Context, p Piece) StoredCommand {
 	if hash := r.HashAtEnd(ctx, p); hash != (records.ParentHash{}) {

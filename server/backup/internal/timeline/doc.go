@@ -15,6 +15,7 @@
 //	heartbeattokens.go     telling the cluster's own beats from others
 //	heartbeatwait.go       waiting for that heartbeat, in a recovery or a change of the settings
 //	jobs.go                creating and starting the jobs
+//	lastcommand.go         comparing the last command of a piece with a log entry
 //	leftbehind.go          what a recovery has left in an earlier timeline
 //	losssearch.go          finding the earlier timelines to compare
 //	missingwrites.go       tracking the writes of earlier timelines that the cluster lacks

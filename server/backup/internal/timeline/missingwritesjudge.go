@@ -333,11 +333,13 @@ func judgeEntry(end records.Extent, log leaderEntry, isAncestor bool, stored fun
 		return lossDisproved
 	}
 
-	if isSame, isKnown := stored().IsSame(log.Hash, log.Command); isSame {
+	switch compareCommands(stored(), loggedCommand{hash: log.Hash, id: log.Command}) {
+	case matchSame:
 		return lossDisproved
-	} else if isKnown {
+	case matchDifferent:
 		return lossConfirmed
 	}
+
 	// Only the times are left, as when a release before 0.8 has encrypted the piece. That of a
 	// piece of changes may be a little later than its last command (see encodeChanges). A command
 	// without a time is from before the backup began, so an ancestor has it too.

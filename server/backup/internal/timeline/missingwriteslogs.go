@@ -82,7 +82,8 @@ func (s *logService) serveLeaders(_ context.Context, _ flotilla.NodeID, q leader
 			continue
 		}
 		e.Precedes = e.Compacted && !s.HasCompacted(e.Group, e.Index+maxElections)
-		e.Hash, e.Command = records.ParentHashOf(local.LastOf(commands)), local.IDOf(local.LastOf(commands))
+		command := describeCommand(local.LastOf(commands))
+		e.Hash, e.Command = command.hash, command.id
 		reply.Of = append(reply.Of, e)
 	}
 	return reply, nil

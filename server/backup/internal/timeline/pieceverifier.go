@@ -283,9 +283,10 @@ func (e localEntry) judge(pending UnverifiedPiece, readStored func() (contents.S
 	if err != nil {
 		return pieceUndecided
 	}
-	if isSame, isKnown := theirs.IsSame(records.ParentHashOf(command), local.IDOf(command)); isSame {
+	switch compareCommands(theirs, describeCommand(command)) {
+	case matchSame:
 		return PieceAccepted
-	} else if isKnown {
+	case matchDifferent:
 		return PieceDiffersFromLog
 	}
 

@@ -193,8 +193,9 @@ func (c *backupEnd) isHeldBy(ctx context.Context, log logEntry) bool {
 		return true
 	}
 
-	if hash := c.reader.HashAtEnd(ctx, c.last); hash != (records.ParentHash{}) {
-		return hash == log.Hash
+	stored := contents.StoredCommand{Hash: c.reader.HashAtEnd(ctx, c.last)}
+	if match := compareCommands(stored, loggedCommand{hash: log.Hash}); match != matchUnknown {
+		return match == matchSame
 	}
 	// The backup's hash cannot be read, as when it is encrypted. Then only the time of the last
 	// command can be compared.

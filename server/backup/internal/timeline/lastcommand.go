@@ -30,7 +30,8 @@ const (
 	matchDifferent
 )
 
-// loggedCommand identifies the last command of a log entry. It is zero for an empty entry.
+// loggedCommand identifies the last command of a log entry. It is zero for an empty entry. The
+// term in id is 0 if it is not known.
 type loggedCommand struct {
 	hash records.ParentHash
 	id   records.CommandID
@@ -51,10 +52,15 @@ func compareCommands(stored contents.StoredCommand, logged loggedCommand) comman
 	}
 
 	// A node cannot read the hash in an encrypted piece, only the command's id.
+	isTermKnown := logged.id.Term != 0
 	switch {
 	case stored.ID == records.CommandID{}:
 		return matchUnknown
-	case stored.ID != logged.id:
+	case stored.ID.Index != logged.id.Index || stored.ID.Time != logged.id.Time:
+		return matchDifferent
+	case !isTermKnown:
+		return matchUnknown
+	case stored.ID.Term != logged.id.Term:
 		return matchDifferent
 	case stored.ID.Time == 0:
 		// After a revert, another command can get the same index and term. Only the time tells the

@@ -103,6 +103,36 @@ func TestAnswersAboutTheLastCommand(t *testing.T) {
 	}
 }
 
+// The time of a piece is not always the time of its last command: it may be smoothed, or be the
+// time at which a base was taken. So for an encrypted piece, only the command's id is proof.
+func TestASurvivorIsComparedByTheIDOfAnEncryptedPiece(t *testing.T) {
+	shelf := newPieceShelf(t)
+	follower := logCase{stored: sameCommand, commit: 5, last: 12, lastTerm: 2}
+	deposed := logCase{stored: otherCommand(3), commit: 5, last: 12, lastTerm: 2}
+	sameInstant := deposed
+	sameInstant.stored = func(flotilla.Command) flotilla.Command { return commandAt(3, endTime, "theirs") }
+	for _, c := range []struct {
+		name     string
+		kind     records.Kind
+		log      logCase
+		loggedAt int64
+		want     string
+	}{
+		// A wrong "y" makes a recovery give up the backup's acknowledged writes.
+		{"a deposed leader's command with the piece's time", records.KindChanges, deposed, endTime, "n"},
+		{"a deposed leader's command with the stored one's time", records.KindChanges, sameInstant, endTime, "n"},
+		// A wrong "n" makes it give up the survivor's entries after the piece.
+		{"the same command with a smoothed time", records.KindChanges, follower, endTime - 10, "y"},
+		{"the same command at the end of a base", records.KindBase, follower, endTime - 10, "y"},
+	} {
+		logged := commandAt(2, c.loggedAt, "ours")
+		piece := shelf.store(c.kind, encrypted, c.log.stored(logged))
+		if got := c.log.held(shelf, piece, logged); got != c.want {
+			t.Errorf("%s: held is %s, want %s", c.name, got, c.want)
+		}
+	}
+}
+
 // logCase is the state of a log at endIndex. Unless it says otherwise, the log's entry there holds
 // a command of term 2, which a survivor does not know to be committed.
 type logCase struct {

@@ -8,7 +8,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"flotilla"
-	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/util/guard"
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/peerrpc"
@@ -59,6 +58,22 @@ type logEntry struct {
 	Time int64
 }
 
+// command returns the entry's command, for a comparison with a stored command of storedTerm.
+//
+// The record does not carry the entry's term, and nodes of 0.10 would reject a longer record. But
+// the term of the log's last entry is usually as good:
+//   - If it is below storedTerm, so is the entry's term.
+//   - If it equals storedTerm, the log is a prefix of the log of that term's leader, whose entry at
+//     Index is of that term.
+//   - If it is above storedTerm, it says nothing, unless the entry is the last one.
+func (e logEntry) command(storedTerm flotilla.Term) loggedCommand {
+	id := records.CommandID{Index: e.Index, Time: e.Time}
+	if e.LastTerm <= storedTerm || e.Last == e.Index {
+		id.Term = e.LastTerm
+	}
+	return loggedCommand{hash: e.Hash, id: id}
+}
+
 // logService describes entries of the local Raft logs to other nodes.
 type logService struct{ *local.Node }
 
@@ -79,8 +94,8 @@ func (s *logService) serveEntries(_ context.Context, _ flotilla.NodeID, q logEnt
 			_ = g.ReadLogTail(e.Index-1, func(batch []flotilla.Command) error {
 				for _, c := range batch {
 					if c.Index == e.Index {
-						e.Hash = records.ParentHashOf(c)
-						e.Time, _ = mvccwire.ReadTime(c.Data)
+						command := describeCommand(c)
+						e.Hash, e.Time = command.hash, command.id.Time
 					}
 				}
 				return contents.ErrStopReading
@@ -193,11 +208,15 @@ func (c *backupEnd) isHeldBy(ctx context.Context, log logEntry) bool {
 		return true
 	}
 
-	stored := contents.StoredCommand{Hash: c.reader.HashAtEnd(ctx, c.last)}
-	if match := compareCommands(stored, loggedCommand{hash: log.Hash}); match != matchUnknown {
-		return match == matchSame
+	stored := c.reader.CommandAtEnd(ctx, c.last)
+	switch compareCommands(stored, log.command(stored.ID.Term)) {
+	case matchSame:
+		return true
+	case matchDifferent:
+		return false
 	}
-	// The backup's hash cannot be read, as when it is encrypted. Then only the time of the last
-	// command can be compared.
+
+	// Only the times are left, as for a piece that a release before 0.8 encrypted. The time of a
+	// base says when it was taken, and proves nothing about its last command.
 	return c.last.Kind == records.KindChanges && c.last.Last == log.Time
 }

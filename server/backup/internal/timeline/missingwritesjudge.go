@@ -244,44 +244,84 @@ func (j lossJudge) wasGivenUp(e records.MissingWritesEntry, timeline *earlierTim
 	return !e.Reverted || !((hasSuccessor && !e.Kept) || j.isInPresentTimeline(e))
 }
 
-// judgeKeyspace is judge for a keyspace about which a leader has answered.
+// judgeKeyspace is judge for a keyspace whose leader answered with log.
+func (j lossJudge) judgeKeyspace(e records.MissingWritesEntry, timeline *earlierTimeline, log leaderEntry) lossVerdict {
+	if log.Group != e.End.Group {
+		return j.judgeNamesake(e.End, timeline, log)
+	}
+
+	isAncestor := isOfAncestor(e, timeline)
+	verdict := judgeEntry(e.End, log, isAncestor, func() contents.StoredCommand { return j.stored(e, timeline) })
+	if verdict == lossDisproved {
+		return verdict
+	}
+	if !isAncestor {
+		if restored, found := j.findRestoreAfterBootstrap(e, log); found {
+			return j.judgeRestored(e.End, restored)
+		}
+	}
+
+	isInconclusive := log.Compacted && verdict != lossConfirmed && log.Revision != e.End.Revision
+	if isInconclusive {
+		return j.judgeCompacted(e, timeline, log)
+	}
+	return verdict
+}
+
+// wasRaisedSince reports whether a restore or a recovery raised the keyspace's revision after the
+// piece end was stored. Both raise it to a value that they derive from the clock.
+func wasRaisedSince(end records.Extent, log leaderEntry) bool {
+	return log.Revision > end.Revision && log.Revision >= revisions.Fresh(0, contents.TimeAt(end.Last))
+}
+
+// judgeNamesake decides for a keyspace whose name now belongs to another group, log.Group. That
+// group can contain the writes only if it was restored from the backup.
+func (j lossJudge) judgeNamesake(end records.Extent, timeline *earlierTimeline, log leaderEntry) lossVerdict {
+	// A raised revision is no sign of a restore in a keyspace that the lost nodes had replaced,
+	// because the recovery raises that one too.
+	isPredecessor := timeline.isRecoveredFrom && recovery.GotNameAfter(j.view, end.Group, log.Group)
+	if wasRaisedSince(end, log) && !isPredecessor {
+		return j.judgeRestored(end, log.Group)
+	}
+	return lossConfirmed
+}
+
+// findRestoreAfterBootstrap returns the group into which e's keyspace seems to have been restored
+// after the cluster was bootstrapped again. A new cluster reuses group ids, so log may describe a
+// keyspace that only shares the id.
+func (j lossJudge) findRestoreAfterBootstrap(e records.MissingWritesEntry, log leaderEntry) (wire.GroupID, bool) {
+	// A new keyspace got the id, and a restore then replaced it. It must not have reached the
+	// revision of e, or a key with that revision in the restored state could be its own.
+	owner, _ := j.view.Keyspace(e.End.Name)
+	wasReplaced := !e.Kept && owner != 0 && owner != log.Group
+	if wasReplaced && log.Revision < e.End.Revision {
+		return owner, true
+	}
+
+	// The restored keyspace itself got the id. A restore of the whole cluster looks similar, but it
+	// changes the cluster's id and raises its epoch.
+	isClusterRestored := !e.SameCluster && j.view.Epoch >= restore.EpochMargin
+	return log.Group, wasRaisedSince(e.End, log) && !isClusterRestored
+}
+
+// judgeCompacted decides for a keyspace whose log no longer reaches back to e's last command, and
+// whose revision has moved past e's.
 //
 // Gap: the disks are reverted while the location is down, and the backup then moves. If the
 // keyspace's log is compacted before the old location comes back, nothing shows the loss, and it is
 // not reported.
-func (j lossJudge) judgeKeyspace(e records.MissingWritesEntry, timeline *earlierTimeline, log leaderEntry) lossVerdict {
-	end, isAncestor := e.End, isOfAncestor(e, timeline)
-	// Restores and recoveries raise a revision to the clock.
-	wasRaised := log.Revision > end.Revision && log.Revision >= revisions.Fresh(0, contents.TimeAt(end.Last))
-	if log.Group != end.Group {
-		// The recovery also raises a keyspace that the lost nodes had replaced.
-		isPredecessor := timeline.isRecoveredFrom && recovery.GotNameAfter(j.view, end.Group, log.Group)
-		if wasRaised && !isPredecessor {
-			return j.judgeRestored(end, log.Group)
-		}
-		return lossConfirmed
+func (j lossJudge) judgeCompacted(e records.MissingWritesEntry, timeline *earlierTimeline, log leaderEntry) lossVerdict {
+	isClusterRestored := !isOfAncestor(e, timeline) && !e.SameCluster
+	if isClusterRestored && !log.Precedes {
+		// The log no longer shows from which state the cluster was restored.
+		return j.judgeRestored(e.End, log.Group)
 	}
 
-	owner, _ := j.view.Keyspace(end.Name)
-	verdict := judgeEntry(end, log, isAncestor, func() contents.StoredCommand { return j.stored(e, timeline) })
-	switch {
-	case verdict == lossDisproved:
-	case !isAncestor && !e.Kept && owner != 0 && owner != log.Group && log.Revision < end.Revision:
-		// The cluster was bootstrapped again, and has restored the keyspace over a new one. That
-		// has not reused the revision, which could otherwise have come into the restored state.
-		return j.judgeRestored(end, owner)
-	case wasRaised && !isAncestor && (e.SameCluster || j.view.Epoch < restore.EpochMargin):
-		// The cluster was bootstrapped again, and a restored keyspace has got the same id. A
-		// restore of the whole cluster would have changed its id and raised its epoch.
-		return j.judgeRestored(end, log.Group)
-	case verdict == lossConfirmed || !log.Compacted || log.Revision == end.Revision:
-	case !isAncestor && !e.SameCluster && !log.Precedes:
-		// The log no longer shows from which state the cluster was restored.
-		return j.judgeRestored(end, log.Group)
-	case e.Reverted || (e.SameCluster && wasRaised && !timeline.isSettled):
+	mayBeLostInRecovery := e.SameCluster && wasRaisedSince(e.End, log) && !timeline.isSettled
+	if e.Reverted || mayBeLostInRecovery {
 		return lossPossible
 	}
-	return verdict
+	return lossUnlikely
 }
 
 // judgeRestored decides for a keyspace g that was restored from some unknown state.

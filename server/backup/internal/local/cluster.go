@@ -16,10 +16,10 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// ClockReading is the request and the reply of clockService, with which a node asks another for its
-// time.
+// ClockReading is the request and the reply of ClockService.
 type ClockReading struct{ UnixMilli int64 }
 
+// ClockService asks a node for its time.
 var ClockService = peerrpc.NewService(
 	"backup.clock", peerrpc.Record[ClockReading](&Codec), peerrpc.Record[ClockReading](&Codec),
 )
@@ -28,8 +28,8 @@ func (n *Node) serveClock(context.Context, flotilla.NodeID, ClockReading) (Clock
 	return ClockReading{inside.Admin(n.Host).Clock().Now().UnixMilli()}, nil
 }
 
-// ReadsLatest makes a linearizable read of a keyspace, and reports whether it has succeeded. A
-// leader then has every command that was acknowledged before the call.
+// ReadsLatest makes a linearizable read of a keyspace, and reports whether it succeeded. A leader's
+// log then contains every command that was acknowledged before the call.
 func (n *Node) ReadsLatest(ctx context.Context, id flotilla.GroupID) bool {
 	ctx, cancel := context.WithTimeout(ctx, ShipNowTimeout)
 	defer cancel()
@@ -47,14 +47,15 @@ func (n *Node) ReachedMembers(g *catalog.Group) []flotilla.NodeID {
 // Codec encodes the calls between the nodes, and the file of positions.
 var Codec = record.Codec{Limits: records.Limits}
 
-// IsCoordinator reports whether this node is the coordinator or the acting coordinator. To be the
-// acting coordinator, it must reach at least one other node, and must be serving requests.
+// IsCoordinator reports whether this node maintains the backup's folder. That is the leader of
+// group 0. While there is none, the reachable node with the lowest id acts as the coordinator, if
+// it serves requests and reaches at least one other node.
 func (n *Node) IsCoordinator() bool {
 	if n.Leads(wire.MetadataGroup) {
 		return true
 	}
 	reached := n.Host.Reached()
-	// reached has the ids of the nodes that this node reaches, including its own, in rising order.
+	// reached includes this node, and is in rising order.
 	return len(reached) > 1 && reached[0] == n.Host.NodeID() && !n.CatalogHasLeader() && n.Host.Serving()
 }
 
@@ -71,13 +72,14 @@ func HasMajority(ids, reached []flotilla.NodeID) bool {
 	}).HasQuorum()
 }
 
+// Leads reports whether the local replica of g works, and considers itself the leader.
 func (n *Node) Leads(g flotilla.GroupID) bool {
 	r, _ := n.Host.Replica(g)
 	return r.Leader == n.Host.NodeID() && r.Err == nil
 }
 
-// ConfirmCatalog reports whether the local catalog has every change that was acknowledged before
-// the call.
+// ConfirmCatalog reports whether the local catalog contains every change that was acknowledged
+// before the call.
 func (n *Node) ConfirmCatalog(ctx context.Context) bool {
 	if !n.CatalogHasLeader() {
 		return false

@@ -12,14 +12,14 @@ import (
 	"flotilla/server/backup/internal/contents"
 )
 
-// A node answers a question about the backup quickly if that has an inventory, a stored list of the
-// objects that matter. Otherwise it must list the backup, which can take longer than any request
-// may. So the work runs in the background, as a job:
+// A node answers a question about the backup quickly if it can use the inventory, a stored list of
+// the objects that matter. Otherwise it must list the backup, which can take longer than any
+// request may. So the work runs in the background, as a job:
 //
 //  1. A request starts the job, and waits for it.
-//  2. If the request runs out of time, it "parks" the job and reports the progress so far. A parked
-//     job keeps running, and is stored under a text that identifies the request, the question.
-//  3. The client sends the same request again, which finds the job and goes on waiting for it.
+//  2. If the request runs out of time, it parks the job and reports the progress so far. A parked
+//     job keeps running, and is stored under its question, a text that identifies the request.
+//  3. The client sends the same request again, which finds the job and continues to wait for it.
 //
 // A parked job that no request asks for within parkTimeout is cancelled.
 
@@ -27,8 +27,8 @@ const (
 	// parkTimeout is how long a parked job waits for the next request. It thus also bounds the age
 	// of a result that a request can pick up.
 	parkTimeout = 3 * contents.ShipInterval
-	// silenceTimeout is how long a request waits for a job that makes no progress, even if the
-	// request has more time.
+	// silenceTimeout is how long a request waits for a job that makes no progress, even if its
+	// deadline is later.
 	silenceTimeout = contents.StallTimeout + contents.OutageTimeout
 )
 
@@ -36,7 +36,7 @@ const (
 // once done is closed.
 type listingJob[T any] struct {
 	cancel context.CancelFunc
-	// listed counts the objects that have been listed so far, and the listings that have ended.
+	// listed counts the objects listed so far, plus the listings that ended.
 	listed atomic.Uint64
 	// expiry cancels the job while it is parked.
 	expiry *time.Timer
@@ -46,17 +46,18 @@ type listingJob[T any] struct {
 	err    error
 }
 
-// ListingJobs has the parked jobs of one kind, by their questions.
+// ListingJobs holds the parked jobs of one kind, by their questions. The zero value is ready to
+// use.
 type ListingJobs[T any] struct {
 	mu     sync.Mutex
 	parked map[string]*listingJob[T]
 }
 
-// Await returns the answer that work finds in the backup b. question must have everything that the
-// answer depends on, because a parked job with the same question is used in place of work.
+// Await returns the answer that work finds in the backup b. question must include everything that
+// the answer depends on, because a parked job with the same question is used instead of work.
 //
-// await returns a little before ctx ends. If the job is then still at work on a bucket that has
-// answered, the error is an *ops.StillListing, and the caller should call again.
+// Await returns a little before ctx ends. If the job is still running then, and the bucket answered
+// at least once, the error is an *ops.StillListing, and the caller should call again.
 func (jobs *ListingJobs[T]) Await(
 	ctx context.Context,
 	n *Node,
@@ -84,7 +85,7 @@ func (jobs *ListingJobs[T]) Await(
 		}
 	}
 
-	// The request cannot wait any longer. Once the bucket has answered, silence means that a
+	// The request cannot wait any longer. If the bucket answered before, silence means that a
 	// request to it is under way, and the client decides how long that may take.
 	if job.listed.Load() == 0 {
 		job.cancel()

@@ -37,8 +37,8 @@ type Node struct {
 	// Indexes caches the indexes of the packs that the node has read recently.
 	Indexes contents.IndexCache
 
-	// Stop is closed to ask for a last round. ctx ends after that round, and tasks counts the
-	// goroutines that must then return.
+	// Stop is closed to ask for a last upload round. Ctx ends after that round, and Tasks counts
+	// the goroutines that must then return.
 	Stop   chan struct{}
 	Ctx    context.Context
 	Cancel context.CancelFunc
@@ -62,7 +62,7 @@ func NewNode(node *keyspaces.Node, dir string, log *slog.Logger) *Node {
 }
 
 // StartOnceServing runs a loop that writes to the backup or deletes something, once the cluster
-// has an upgrade level at which this version serves.
+// reaches an upgrade level at which this version serves.
 func (n *Node) StartOnceServing(loop func()) {
 	n.Tasks.Go(func() {
 		if inside.Host(n.Host).WaitMinLevel(n.Ctx) == nil {
@@ -71,9 +71,10 @@ func (n *Node) StartOnceServing(loop func()) {
 	})
 }
 
+// Cluster returns the id of the node's cluster.
 func (n *Node) Cluster() wire.ClusterID { return n.Host.View().Identity.ClusterID }
 
-// Close ships the last changes if that is quick, and stops. Call it once, before the host closes.
+// Close uploads the last changes if that is quick, and stops. Call it once, before the host closes.
 func (n *Node) Close() {
 	close(n.Stop)
 	select {
@@ -83,7 +84,7 @@ func (n *Node) Close() {
 	n.Abandon()
 }
 
-// Abandon stops without shipping anything more, as a crash would.
+// Abandon stops without uploading anything more, as a crash would.
 func (n *Node) Abandon() {
 	n.Cancel()
 	done := make(chan struct{})
@@ -98,8 +99,8 @@ func (n *Node) Abandon() {
 }
 
 // WhileFollowed returns a context for long work under the backup settings b. It ends when the
-// catalog has other settings, or after maintenanceTimeout. This lets an operator leave a hanging
-// bucket for another.
+// settings in the catalog change, or after maintenanceTimeout. This lets an operator leave a
+// hanging bucket for another.
 func (n *Node) WhileFollowed(ctx context.Context, b catalog.Backup) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithTimeout(ctx, maintenanceTimeout)
 	n.Tasks.Go(func() {

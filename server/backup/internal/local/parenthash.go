@@ -16,12 +16,13 @@ func (n *Node) ParentHashAt(g flotilla.GroupID, index flotilla.Index) records.Pa
 }
 
 // CommandAt returns the last command in the entry at index of group g's local log. The result is
-// zero if that entry has no command, or cannot be read.
+// zero if that entry is empty, or cannot be read.
 func (n *Node) CommandAt(g flotilla.GroupID, index flotilla.Index) flotilla.Command {
 	commands, _, _ := n.Host.Group(g).Commands(max(index, 1)-1, index, 1)
 	return LastOf(commands)
 }
 
+// LastOf returns the last of the commands, or zero if there are none.
 func LastOf(commands []flotilla.Command) flotilla.Command {
 	if len(commands) == 0 {
 		return flotilla.Command{}
@@ -29,12 +30,13 @@ func LastOf(commands []flotilla.Command) flotilla.Command {
 	return commands[len(commands)-1]
 }
 
+// IDOf returns the id by which an encrypted section names c.
 func IDOf(c flotilla.Command) records.CommandID {
 	return records.CommandID{Index: c.Index, Term: c.Term, Time: TimeIn(c.Data)}
 }
 
 // TimeIn returns the time at which a command was made, or 0. The command with which a recovery
-// begins has that time in a field of its own.
+// begins carries that time in a field of its own.
 func TimeIn(command []byte) int64 {
 	if len(command) > 0 && mvccwire.Op(command[0]) == mvccwire.OpRecover {
 		var fields [ownfield.RecoverTime + 1]int64
@@ -45,7 +47,7 @@ func TimeIn(command []byte) int64 {
 	return proposedAt
 }
 
-// HasCompacted reports whether the local log of g has dropped the entry after index.
+// HasCompacted reports whether the local log of g dropped the entry after index.
 func (n *Node) HasCompacted(g flotilla.GroupID, index flotilla.Index) bool {
 	_, _, err := n.Host.Group(g).Commands(index, index+1, 1)
 	return errors.Is(err, flotilla.ErrCompacted)

@@ -26,30 +26,33 @@ func (n *Node) tooSlow(b catalog.Backup) error {
 	return fmt.Errorf("node %d cannot read %s in time", n.Host.NodeID(), b.To)
 }
 
-// ReadTimelines lists the timelines of a backup, and then calls read. The listing must answer
-// within listTimeout. readTimelines returns before ctx ends even if a directory hangs, so that its
-// caller has time to report that the backup cannot be read. After an error, read may still be
-// running.
+// ReadTimelines is ReadLocation for a location that must contain a backup of this cluster.
 func (n *Node) ReadTimelines(
 	ctx context.Context,
 	b catalog.Backup,
 	listTimeout time.Duration,
 	read func(context.Context, *Target, map[wire.ClusterID]contents.FoundTimeline) error,
 ) error {
-	return n.ReadLocation(ctx, b, listTimeout, func(ctx context.Context, t *Target, timelines map[wire.ClusterID]contents.FoundTimeline) error {
-		if _, registered := timelines[t.TimelineID]; !registered && len(contents.EarlierTimelines(timelines, t.TimelineID)) == 0 {
+	checkAndRead := func(ctx context.Context, t *Target, timelines map[wire.ClusterID]contents.FoundTimeline) error {
+		_, registered := timelines[t.TimelineID]
+		if !registered && len(contents.EarlierTimelines(timelines, t.TimelineID)) == 0 {
 			// Neither this timeline nor an earlier one is announced in the bucket. If nothing was
-			// shipped either, that is an error, since the location may be a mount point without
+			// uploaded either, that is an error, since the location may be a mount point without
 			// its volume.
 			if has, err := contents.HasHistory(ctx, t.Bucket, t.TimelineID); !has {
-				return cmp.Or(err, errors.New("it has nothing of this cluster"))
+				return cmp.Or(err, errors.New("it holds no backup of this cluster"))
 			}
 		}
 		return read(ctx, t, timelines)
-	})
+	}
+	return n.ReadLocation(ctx, b, listTimeout, checkAndRead)
 }
 
-// ReadLocation is readTimelines for a location that need not have anything of this cluster.
+// ReadLocation opens the backup b, lists its timelines, and then calls read. The listing must
+// answer within listTimeout.
+//
+// ReadLocation returns before ctx ends even if a directory hangs, which leaves its caller time to
+// report that the backup cannot be read. So after an error, read may still be running.
 func (n *Node) ReadLocation(
 	ctx context.Context,
 	b catalog.Backup,

@@ -8,8 +8,7 @@ import (
 	"flotilla/server/backup/internal/contents"
 )
 
-// BackupLocation identifies the folder that a backup goes to. Each timeline (one history of a
-// cluster) has a folder of its own, so that two histories never mix. timeline is empty for the
+// BackupLocation identifies the folder of one timeline at one location. timeline is empty for the
 // folder that is named after the cluster's id.
 type BackupLocation struct{ Location, timeline string }
 
@@ -25,7 +24,7 @@ const (
 	MaxKeep  = 10 * 365 * 24 * time.Hour
 )
 
-// LocationsOf returns the former places of the backup, followed by the present one.
+// LocationsOf returns the former locations of the backup, followed by the present one.
 func LocationsOf(view *catalog.View) (locations []catalog.Backup) {
 	for _, f := range view.FormerBackups() {
 		locations = append(locations, catalog.Backup{
@@ -40,10 +39,11 @@ func LocationsOf(view *catalog.View) (locations []catalog.Backup) {
 	return append(locations, view.Backup())
 }
 
+// BackupLocationOf returns the folder that the settings b name.
 func BackupLocationOf(b catalog.Backup) BackupLocation {
 	return BackupLocation{contents.BucketLocationOf(b).Canonical(), b.Timeline}
 }
 
-// NewSeries returns a random id for a series. The id has 63 bits, and its lowest is set so that it
-// is never 0.
+// NewSeries returns a random id for a series. The id is 63 bits long, and its lowest bit is set so
+// that it is never 0.
 func NewSeries() uint64 { return mathrand.Uint64()>>1 | 1 }

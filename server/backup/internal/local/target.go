@@ -21,19 +21,18 @@ import (
 // Target is the destination of a backup: its settings, with the bucket opened and the keys parsed.
 type Target struct {
 	Settings catalog.Backup
-	// TimelineID names the folder in the bucket. The folder holds one timeline (history) of the
-	// cluster.
+	// TimelineID names the timeline's folder in the bucket.
 	TimelineID wire.ClusterID
 	Cluster    wire.ClusterID
 	Bucket     bucket.Bucket
 	Recipients []age.Recipient
-	// ForkMarked says that the folder contains a marker object, which records that the folder holds
-	// a later history than the cluster's disks.
+	// ForkMarked is true once this node stored the marker which says that the folder holds another
+	// history than the cluster's disks.
 	ForkMarked bool
-	// Registered says that the bucket has the record which names this timeline as the latest, or
-	// needs none (see ensureRegistered).
+	// Registered is true once the bucket announces this timeline, or if it need not (see
+	// timeline.Registry.EnsureRegistered).
 	Registered bool
-	// announced is the floor's Announced that was read after the last upload of a pack.
+	// announced is records.SortedUpTo.Announced, as read after the last upload of a pack.
 	announced int64
 }
 
@@ -46,9 +45,8 @@ type checkedBucket struct {
 // checkedEnd is an empty reader, which fails if its function does.
 type checkedEnd func() error
 
-// Open returns a target for the settings: the bucket, the cluster's folder in it (t.timelineID),
-// and the keys to encrypt to. The folder is named after the id in b.Life, or after the cluster's id
-// if b.Life is empty. open makes no request to the bucket.
+// Open returns a target for the settings b, which the caller must close. Its folder is named after
+// b.Timeline, or after the cluster's id if that is empty. Open makes no request to the bucket.
 func (n *Node) Open(b catalog.Backup) (t *Target, err error) {
 	t = &Target{Settings: b, Cluster: n.Cluster(), TimelineID: n.Cluster()}
 	if timeline, ok := records.ParseID(b.Timeline); ok {
@@ -63,7 +61,8 @@ func (n *Node) Open(b catalog.Backup) (t *Target, err error) {
 			// The error does not quote the key, which might be a private one.
 			return nil, errors.New("an encryption key is not an age public key, which begins with age1")
 		}
-		// Try the keys now, so that a set which age refuses is reported before anything is shipped.
+		// Try the keys now, so that a set which age refuses is reported before anything is
+		// uploaded.
 		if _, err := age.Encrypt(io.Discard, t.Recipients...); err != nil {
 			return nil, fmt.Errorf("the keys to encrypt to: %w", err)
 		}
@@ -79,10 +78,12 @@ func (n *Node) Open(b catalog.Backup) (t *Target, err error) {
 // Keep returns the retention period.
 func (t *Target) Keep() time.Duration { return time.Duration(t.Settings.KeepSeconds) * time.Second }
 
+// Writer returns a writer for an object of this timeline, which encrypts to the target's keys.
 func (t *Target) Writer() records.ObjectWriter {
 	return records.ObjectWriter{Recipients: t.Recipients, Index: records.Index{Cluster: t.TimelineID}}
 }
 
+// Close closes the bucket. t may be nil.
 func (t *Target) Close() {
 	if t != nil {
 		t.Bucket.Close()
@@ -99,7 +100,7 @@ func (t *Target) WithCheck(check func(context.Context, *Target) error) *Target {
 	return &checked
 }
 
-// WithoutCheck returns the bucket that b wraps, if b is a checkedBucket.
+// WithoutCheck returns b without the check that Target.WithCheck added, if any.
 func WithoutCheck(b bucket.Bucket) bucket.Bucket {
 	if checked, wraps := b.(checkedBucket); wraps {
 		return checked.Bucket

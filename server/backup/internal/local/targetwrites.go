@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"io"
 	"strings"
 	"time"
 
@@ -14,10 +15,11 @@ import (
 )
 
 // PutPiece stores the object that e describes in the folder of its group. fill writes the content.
-// putPiece first stores an intent, except for records.KindBegan, which the inventory does not list.
+// It first stores an intent, so that readers of the inventory find the object. A piece of
+// records.KindBegan needs none, because the inventory does not list it.
 func (t *Target) PutPiece(ctx context.Context, e records.Extent, fill func(*records.ObjectWriter) error) error {
 	if e.Kind != records.KindBegan {
-		err := t.Bucket.Put(ctx, e.IntentKey(t.TimelineID), strings.NewReader(contents.FormatTime(time.Now().UnixMilli())))
+		err := t.Bucket.Put(ctx, e.IntentKey(t.TimelineID), MarkerContent())
 		if err != nil {
 			return err
 		}
@@ -25,9 +27,9 @@ func (t *Target) PutPiece(ctx context.Context, e records.Extent, fill func(*reco
 	return contents.PutObject(ctx, t.Bucket, e.Key(t.TimelineID), t.Writer(), fill)
 }
 
-// MergeInventory replaces all parts by a single one, so that readers have few objects to fetch. The
-// new part also lists the objects that intents have announced, and those intents are then deleted.
-// It reports whether the inventory is complete.
+// MergeInventory replaces all parts of the inventory by a single one, so that readers fetch few
+// objects. The new part also lists the objects that intents announced, and those intents are then
+// deleted. It reports whether the inventory is complete.
 func (t *Target) MergeInventory(ctx context.Context) (complete bool, _ error) {
 	r := t.Reader()
 	intents, err := contents.ListIntents(ctx, r.Bucket, r.TimelineID, "")
@@ -52,16 +54,18 @@ func (t *Target) MergeInventory(ctx context.Context) (complete bool, _ error) {
 	return v.Complete, v.DeleteFulfilled(ctx, t.Bucket, t.TimelineID, intents)
 }
 
-// SortedUpToLag is how far the floor stays behind the coordinator's clock. Only a pack that is
-// later than that, or whose node's clock is further behind, has to be uploaded twice.
+// SortedUpToLag is how far the sorted-up-to mark stays behind the coordinator's clock. A pack must
+// be uploaded twice only if its upload takes longer than that, or its node's clock is further
+// behind.
 const SortedUpToLag = time.Minute
 
+// PutSortedUpTo stores f as the timeline's sorted-up-to mark.
 func (t *Target) PutSortedUpTo(ctx context.Context, f records.SortedUpTo) error {
 	return contents.PutNamed(ctx, t.Bucket, records.SortedUpToKey(t.TimelineID), f.Encode(t.TimelineID))
 }
 
-// readAnnounced returns the floor's Announced. It is 0 if the floor is missing or damaged, since
-// readers then ignore it too.
+// readAnnounced returns records.SortedUpTo.Announced. It is 0 if the mark is missing or damaged,
+// since readers then ignore it too.
 func (t *Target) readAnnounced(ctx context.Context) (int64, error) {
 	head, err := contents.FetchSortedUpTo(ctx, t.Bucket, t.TimelineID, records.SortedUpToHeadBytes)
 	if err != nil {
@@ -70,11 +74,13 @@ func (t *Target) readAnnounced(ctx context.Context) (int64, error) {
 	return records.DecodeAnnounced(head), nil
 }
 
-// PutPack stores a pack of the node self where readers find it, at or above the floor.
+// PutPack stores a pack of the node self. Readers skip the packs below the sorted-up-to mark, so if
+// the mark passed the pack's time meanwhile, PutPack stores the pack again under a later time.
 func (t *Target) PutPack(ctx context.Context, self wire.NodeID, content []byte) error {
 	for {
 		createdAt := max(time.Now().UnixMilli(), t.announced)
-		err := t.Bucket.Put(ctx, records.PackKey(t.TimelineID, self, time.UnixMilli(createdAt)), bytes.NewReader(content))
+		key := records.PackKey(t.TimelineID, self, time.UnixMilli(createdAt))
+		err := t.Bucket.Put(ctx, key, bytes.NewReader(content))
 		if err != nil {
 			return err
 		}
@@ -85,8 +91,8 @@ func (t *Target) PutPack(ctx context.Context, self wire.NodeID, content []byte) 
 	}
 }
 
-// RaiseSortedUpTo stores the floor anew, after the packs were sorted. The floor falls if it was
-// stored by a clock that was ahead. view is the present catalog.
+// RaiseSortedUpTo stores a new sorted-up-to mark, after the packs were sorted. The mark falls if a
+// clock that was ahead set it. view is the present catalog.
 func (t *Target) RaiseSortedUpTo(ctx context.Context, view *catalog.View) error {
 	f := contents.ReadSortedUpTo(ctx, t.Bucket, t.TimelineID)
 	f.Announced = time.Now().Add(-SortedUpToLag).UnixMilli()
@@ -105,16 +111,22 @@ func (t *Target) RaiseSortedUpTo(ctx context.Context, view *catalog.View) error 
 		f.Sorted = min(f.Sorted, createdAt)
 	}
 
-	// A pack is deleted only after the inventory has its objects, so read that after the listing.
+	// A pack is deleted only after the inventory lists its objects, so read the inventory after the
+	// listing.
 	v, err := t.Reader().ReadInventory(ctx)
 	if err != nil {
 		return err
 	}
 	f.Ends = v.SortedEnds(view, t.Keep())
 
-	// If a second coordinator has announced another time, the nodes may have gone by that one.
+	// If a second coordinator announced another time, the nodes may have followed that one.
 	if announced, err := t.readAnnounced(ctx); err != nil || announced != f.Announced {
 		return err
 	}
 	return t.PutSortedUpTo(ctx, f)
+}
+
+// MarkerContent returns the content for an object whose key says everything: the present time.
+func MarkerContent() io.Reader {
+	return strings.NewReader(contents.FormatTime(time.Now().UnixMilli()))
 }

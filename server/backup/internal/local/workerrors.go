@@ -9,7 +9,7 @@ import (
 	"flotilla/server/backup/internal/storage"
 )
 
-// workErrors has the last error of each kind of work, and logs when a failure begins or ends.
+// workErrors holds the last error of each kind of work, and logs when a failure begins or ends.
 type workErrors struct {
 	log *slog.Logger
 	mu  sync.Mutex
@@ -32,7 +32,7 @@ const (
 	WorkDigest        = "recording which catalog is saved"
 )
 
-// AllWork lists the kinds of work. If several fail, Findings reports the first in this order.
+// AllWork lists the kinds of work. If several fail, status reports the first in this order.
 var AllWork = []string{
 	WorkShipping,
 	WorkKeyspace,
@@ -51,62 +51,64 @@ var AllWork = []string{
 // MaxCauseLength is how much of an error a status shows. It leaves room for a key and some advice.
 const MaxCauseLength = 450
 
-// ErrHeartbeatPending refuses a change of the folder for a short while. It passes by itself, and so
-// does not count as a failure.
-var ErrHeartbeatPending = errors.New("the backup has a heartbeat from before this node's start, " +
+// ErrHeartbeatPending refuses a change of the folder for a short while. It ends without any action,
+// and so does not count as a failure.
+var ErrHeartbeatPending = errors.New("the backup shows a heartbeat from before this node's start, " +
 	"or from another cluster, and the node waits to see whether the heartbeat continues")
 
 // Record stores the result of the latest attempt at a kind of work. A nil err ends its failure.
-func (t *workErrors) Record(work string, err error) {
+func (w *workErrors) Record(work string, err error) {
 	if errors.Is(err, ErrHeartbeatPending) {
-		return // The work has not been tried.
+		return // The work was not attempted.
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	switch was := t.of[work]; {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	switch was := w.of[work]; {
 	case err == nil && was != nil:
-		t.log.Info("the backup no longer fails", "at", work)
-		delete(t.of, work)
+		w.log.Info("the backup no longer fails", "at", work)
+		delete(w.of, work)
 	case err != nil:
-		if t.of == nil {
-			t.of = map[string]error{}
+		if w.of == nil {
+			w.of = map[string]error{}
 		}
-		t.of[work] = err
+		w.of[work] = err
 		if was == nil {
-			t.log.Warn("the backup fails", "at", work, "error", err)
+			w.log.Warn("the backup fails", "at", work, "error", err)
 		}
 	}
 }
 
 // EndThrottling clears the error of a kind of work, if that error is only the bucket's refusal of
 // too many requests.
-func (t *workErrors) EndThrottling(work string) {
-	t.mu.Lock()
-	throttled := errors.Is(t.of[work], storage.ErrThrottled)
-	t.mu.Unlock()
+func (w *workErrors) EndThrottling(work string) {
+	w.mu.Lock()
+	throttled := errors.Is(w.of[work], storage.ErrThrottled)
+	w.mu.Unlock()
 	if throttled {
-		t.Record(work, nil)
+		w.Record(work, nil)
 	}
 }
 
-func (t *workErrors) Clear() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.of = nil
+// Clear forgets all errors.
+func (w *workErrors) Clear() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.of = nil
 }
 
-func (t *workErrors) Any() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return len(t.of) > 0
+// Any reports whether some kind of work is failing.
+func (w *workErrors) Any() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return len(w.of) > 0
 }
 
 // First describes the first of the given kinds of work that fails, or returns "".
-func (t *workErrors) First(kinds ...string) string {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+func (w *workErrors) First(kinds ...string) string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	for _, work := range kinds {
-		if err := t.of[work]; err != nil {
+		if err := w.of[work]; err != nil {
 			return fmt.Sprintf("%s fails: %.*s", work, MaxCauseLength, err)
 		}
 	}

@@ -18,17 +18,14 @@ import (
 	"flotilla/server/backup/internal/progress"
 )
 
-// Before groups are recovered from a lost quorum, the backup is compared with their surviving
-// replicas, to find out which has the later state. A comparison reads the backup's lives, which are
-// the separate histories of the cluster in the bucket.
-
-// comparisonAnswer is the answer of a comparison's job (see listingjob.go).
+// comparisonAnswer is the result of a comparison that runs as a local.ListingJobs job.
 type comparisonAnswer struct {
 	listing *Comparison
 	copies  map[wire.GroupID]ops.BackupCopy
 }
 
-// Comparer compares the backup with the replicas that have survived the loss of a quorum.
+// Comparer compares the backup with the replicas that survived the loss of a quorum, to find out
+// which of them holds the later state.
 type Comparer struct {
 	*local.Node
 	positions  *progress.Positions
@@ -38,97 +35,12 @@ type Comparer struct {
 	jobs local.ListingJobs[comparisonAnswer]
 }
 
-// compare returns the listing of the backup, and the backup's copy of each of the groups. It
-// returns a little before ctx ends. If the job is then still at work, the error is an
-// *ops.StillListing, and the caller should call again.
-func (cr *Comparer) compare(
-	ctx context.Context,
-	named ops.BackupLocation,
-	groups []survivors,
-) (*Comparison, map[wire.GroupID]ops.BackupCopy, error) {
-	view := cr.Host.View()
-	if view.Backup().IsZero() && !named.IsNamed() {
-		return &Comparison{View: view}, nil, nil
-	}
-
-	// The question has everything that the result depends on, so a job is reused only if none of
-	// that has changed.
-	question := fmt.Sprint(view.Backup(), named, view.Recovery().Index, cr.CatalogHasLeader(), groups)
-	work := func(ctx context.Context) (comparisonAnswer, error) {
-		return cr.listAndCompare(ctx, view, named, groups)
-	}
-	forMessages := catalog.Backup{To: cmp.Or(named.URL, view.Backup().To)}
-	answer, err := cr.jobs.Await(ctx, cr.Node, forMessages, question, work)
-	return answer.listing, answer.copies, err
-}
-
-// listAndCompare lists the backup's lives, and finds the groups' copies in them.
-func (cr *Comparer) listAndCompare(
-	ctx context.Context,
-	view *catalog.View,
-	named ops.BackupLocation,
-	groups []survivors,
-) (_ comparisonAnswer, err error) {
-	c := &Comparison{View: view}
-	c.settings, c.elsewhere, err = cr.locate(ctx, view.Backup(), named)
-	if err != nil {
-		return comparisonAnswer{}, err
-	}
-	var copies map[wire.GroupID]ops.BackupCopy
-	read := func(ctx context.Context, t *local.Target, timelines map[wire.ClusterID]contents.FoundTimeline) (err error) {
-		// Mark the gone nodes before the listing. Whatever they upload is then either compared, or
-		// known to be late. A bucket that takes no marker can still be compared, and the rounds of
-		// shipping report the failure.
-		_, _ = cr.gone.markGone(ctx, t.WithCheck(cr.heartbeats.CheckHeartbeat))
-		err = cr.listTimelines(ctx, t, c, timelines, groups)
-		if err == nil {
-			copies, err = cr.findCopies(ctx, c, groups)
-		}
-		return err
-	}
-	if err := cr.ReadTimelines(ctx, c.settings, ReachTimeout, read); err != nil {
-		return comparisonAnswer{}, err
-	}
-	return comparisonAnswer{c, copies}, nil
-}
-
-// HandleShowHeartbeat looks at the heartbeat for a recovery or a purge. It reports an own beat too,
-// because that may only be the last that the survivors were told of before they were cut off.
-func (cr *Comparer) HandleShowHeartbeat(ctx context.Context, named ops.BackupLocation) (none ops.Heartbeat, _ error) {
-	own := cr.Host.View().Backup()
-	if own.IsZero() && !named.IsNamed() {
-		return none, nil
-	}
-	// The function may outlast readLocation, so it hands its result over through a channel.
-	found := make(chan contents.Sighting, 1)
-	look := func(ctx context.Context, t *local.Target, _ map[wire.ClusterID]contents.FoundTimeline) error {
-		seen, err := cr.heartbeats.lookAtHeartbeat(ctx, t)
-		found <- seen
-		return err
-	}
-	settings, _, err := cr.locate(ctx, own, named)
-	if err == nil {
-		err = cr.ReadLocation(ctx, settings, ReachTimeout, look)
-	}
-	if err != nil {
-		return ops.Heartbeat{Error: err.Error()}, nil
-	}
-
-	seen := <-found
-	reply := ops.Heartbeat{IsExcluded: seen.Exclusion() == heartbeat.ByCluster}
-	if !seen.IsStill() {
-		reply.Beat, reply.Node = seen.Beat.Token, seen.Beat.Node
-		reply.IsOwn = seen.Last().Origin == heartbeat.Own
-	}
-	return reply, nil
-}
-
-// Compare reports what the backup has of the given groups, which have lost their quorum, and which
+// Compare reports what the backup stores of the given groups, which lost their quorum, and which
 // keyspaces exist only in the backup. Each group's Source is the node with its most up-to-date
-// surviving replica, if there is one. Compare changes nothing, and needs no leader of group 0. An
+// surviving replica, if there is one. Compare changes no data, and needs no leader of group 0. An
 // error means that the backup cannot be read.
 //
-// It reads the backup at the location named, or the cluster's own if that is zero.
+// It reads the backup at the location named, or at the cluster's own if named is zero.
 func (cr *Comparer) Compare(
 	ctx context.Context,
 	named ops.BackupLocation,
@@ -154,7 +66,7 @@ func (cr *Comparer) Compare(
 		Elsewhere:    c.elsewhere,
 	}
 	for _, k := range c.LostKeyspaces() {
-		// k.Only is true if the cluster has no keyspace of that name. The reply can list only
+		// k.Only is true if no keyspace of the cluster uses that name. The reply can list only
 		// MaxGroupsPerRequest of them. The operator finds the others by running the recovery again.
 		if k.Only && len(result.OnlyInBackup) < ops.MaxGroupsPerRequest {
 			result.OnlyInBackup = append(result.OnlyInBackup, ops.GroupRecovery{
@@ -168,9 +80,93 @@ func (cr *Comparer) Compare(
 	return result, nil
 }
 
-// listTimelines fills c.lives and c.shipped. found has the timelines in the bucket. It skips the
-// listing of a timeline if all groups were found in newer lives and the timeline has no forks to
-// check.
+// HandleShowHeartbeat reads the heartbeat for a recovery or a purge. It reports the cluster's own
+// beat too, because that may merely be the last one that the survivors heard of before they were
+// cut off.
+func (cr *Comparer) HandleShowHeartbeat(ctx context.Context, named ops.BackupLocation) (none ops.Heartbeat, _ error) {
+	own := cr.Host.View().Backup()
+	if own.IsZero() && !named.IsNamed() {
+		return none, nil
+	}
+	// look may outlast ReadLocation, so it hands its result over through a channel.
+	found := make(chan contents.Sighting, 1)
+	look := func(ctx context.Context, t *local.Target, _ map[wire.ClusterID]contents.FoundTimeline) error {
+		seen, err := cr.heartbeats.lookAtHeartbeat(ctx, t)
+		found <- seen
+		return err
+	}
+	settings, _, err := cr.locate(ctx, own, named)
+	if err == nil {
+		err = cr.ReadLocation(ctx, settings, ReachTimeout, look)
+	}
+	if err != nil {
+		return ops.Heartbeat{Error: err.Error()}, nil
+	}
+
+	seen := <-found
+	reply := ops.Heartbeat{IsExcluded: seen.Exclusion() == heartbeat.ByCluster}
+	if !seen.IsStill() {
+		reply.Beat, reply.Node = seen.Beat.Token, seen.Beat.Node
+		reply.IsOwn = seen.Last().Origin == heartbeat.Own
+	}
+	return reply, nil
+}
+
+// compare returns the listing of the backup, and the backup's copy of each of the groups. It
+// returns a little before ctx ends. If the job is still running then, the error is an
+// *ops.StillListing, and the caller should call again.
+func (cr *Comparer) compare(
+	ctx context.Context,
+	named ops.BackupLocation,
+	groups []survivors,
+) (*Comparison, map[wire.GroupID]ops.BackupCopy, error) {
+	view := cr.Host.View()
+	if view.Backup().IsZero() && !named.IsNamed() {
+		return &Comparison{View: view}, nil, nil
+	}
+
+	// The question includes everything that the result depends on, so a job is reused only if none
+	// of that changed.
+	question := fmt.Sprint(view.Backup(), named, view.Recovery().Index, cr.CatalogHasLeader(), groups)
+	work := func(ctx context.Context) (comparisonAnswer, error) {
+		return cr.listAndCompare(ctx, view, named, groups)
+	}
+	forMessages := catalog.Backup{To: cmp.Or(named.URL, view.Backup().To)}
+	answer, err := cr.jobs.Await(ctx, cr.Node, forMessages, question, work)
+	return answer.listing, answer.copies, err
+}
+
+// listAndCompare lists the backup's timelines, and finds the groups' copies in them.
+func (cr *Comparer) listAndCompare(
+	ctx context.Context,
+	view *catalog.View,
+	named ops.BackupLocation,
+	groups []survivors,
+) (_ comparisonAnswer, err error) {
+	c := &Comparison{View: view}
+	c.settings, c.elsewhere, err = cr.locate(ctx, view.Backup(), named)
+	if err != nil {
+		return comparisonAnswer{}, err
+	}
+	var copies map[wire.GroupID]ops.BackupCopy
+	read := func(ctx context.Context, t *local.Target, found map[wire.ClusterID]contents.FoundTimeline) (err error) {
+		// Mark the gone nodes before the listing. Whatever they upload is then either compared, or
+		// known to be late. A bucket that refuses the markers can still be compared, and the upload
+		// rounds report the failure.
+		_, _ = cr.gone.markGone(ctx, t.WithCheck(cr.heartbeats.CheckHeartbeat))
+		err = cr.listTimelines(ctx, t, c, found, groups)
+		if err == nil {
+			copies, err = cr.findCopies(ctx, c, groups)
+		}
+		return err
+	}
+	if err := cr.ReadTimelines(ctx, c.settings, ReachTimeout, read); err != nil {
+		return comparisonAnswer{}, err
+	}
+	return comparisonAnswer{c, copies}, nil
+}
+
+// listTimelines fills c.Timelines and c.shipped. found holds the timelines in the bucket.
 func (cr *Comparer) listTimelines(
 	ctx context.Context,
 	t *local.Target,
@@ -179,8 +175,8 @@ func (cr *Comparer) listTimelines(
 	groups []survivors,
 ) error {
 	ids := append([]wire.ClusterID{t.TimelineID}, contents.EarlierTimelines(found, t.TimelineID)...)
-	// The tracker knows how far each group was shipped. syncSeries first makes it catch up with any
-	// change of the backup's settings, so that it reports nothing about a former destination.
+	// Catch up with any change of the backup's settings first, so that no position refers to a
+	// former location.
 	cr.positions.SyncSeries()
 	_, positions := cr.positions.All()
 	c.shipped = map[wire.GroupID]progress.Position{}
@@ -189,9 +185,9 @@ func (cr *Comparer) listTimelines(
 	}
 
 	forks := c.View.Recovery().Forks
-	// If group 0 has no leader, it may need a recovery too. Assume the fork that such a recovery
-	// would record now: the catalog is certain only up to the index that is applied here (Shared),
-	// and a group of any id may stem from a lost change (FirstFree).
+	// Without a leader, group 0 may need a recovery too. Assume the fork that such a recovery would
+	// record now: the catalog is certain only up to the index that is applied here (Shared), and a
+	// group of any id may stem from a lost change (FirstFree).
 	if !cr.CatalogHasLeader() {
 		forks = append(slices.Clip(forks), catalog.Fork{
 			Epoch:     wire.MaxNumber,
@@ -217,15 +213,19 @@ func (cr *Comparer) listTimelines(
 		return err
 	}
 
-	// Take a fresh catalog, which knows every keyspace that the cluster itself has shipped during
-	// the listing.
+	// Take a fresh catalog, which knows every keyspace that the cluster itself uploaded during the
+	// listing.
 	c.View = cr.Host.View()
 	return nil
 }
 
-// eachTimelineConcurrently calls do for each of the timelines, and returns the first error. Each
-// timeline has a Reader and a folder of its own, so their requests need no order.
-func eachTimelineConcurrently(ctx context.Context, timelines []*TimelineEnds, do func(context.Context, *TimelineEnds) error) error {
+// eachTimelineConcurrently calls do for each of the timelines, and returns the first error.
+// Timelines share neither a Reader nor a folder, so their requests need no order.
+func eachTimelineConcurrently(
+	ctx context.Context,
+	timelines []*TimelineEnds,
+	do func(context.Context, *TimelineEnds) error,
+) error {
 	running, ctx := errgroup.WithContext(ctx)
 	running.SetLimit(timelinesAtOnce)
 	for _, timeline := range timelines {
@@ -236,17 +236,18 @@ func eachTimelineConcurrently(ctx context.Context, timelines []*TimelineEnds, do
 	return running.Wait()
 }
 
-// ListNeededTimelines lists the timelines that have forks to check, and searches for the groups.
-// The present timeline and the timelines with forks are needed whatever the others have, so they
-// are listed concurrently. Any other timeline is listed only for the groups that no newer timeline
-// has.
+// ListNeededTimelines searches the timelines of c for the groups, and for lost catalog changes.
+//
+// The present timeline and those with forks to check are always needed, so they are listed
+// concurrently. Any other timeline is listed only for the groups that were not found in a newer
+// one.
 func (cr *Comparer) ListNeededTimelines(ctx context.Context, c *Comparison, groups []survivors) error {
 	list := func(ctx context.Context, timeline *TimelineEnds) error {
 		if len(groups) == 0 && len(timeline.Forks) == 0 {
 			return nil
 		}
-		// Reuse the indexes that an earlier comparison has read, and keep them for the next one.
-		// A timeline at another location may have the same id, but has its own inventory.
+		// Reuse the indexes that an earlier comparison read, and keep them for the next one. A
+		// timeline at another location may share the id, but not the inventory.
 		if c.elsewhere {
 			defer cr.Indexes.Share(timeline.Reader)()
 		} else {
@@ -255,7 +256,9 @@ func (cr *Comparer) ListNeededTimelines(ctx context.Context, c *Comparison, grou
 		}
 		return timeline.List(ctx, c.View, groups)
 	}
-	dependsOnNewer := func(timeline *TimelineEnds) bool { return timeline != c.Timelines[0] && len(timeline.Forks) == 0 }
+	dependsOnNewer := func(timeline *TimelineEnds) bool {
+		return timeline != c.Timelines[0] && len(timeline.Forks) == 0
+	}
 	independent := slices.DeleteFunc(slices.Clone(c.Timelines), dependsOnNewer)
 	if err := eachTimelineConcurrently(ctx, independent, list); err != nil {
 		return err
@@ -268,15 +271,15 @@ func (cr *Comparer) ListNeededTimelines(ctx context.Context, c *Comparison, grou
 			}
 		}
 		groups = slices.DeleteFunc(slices.Clone(groups), func(r survivors) bool {
-			_, has := timeline.endOf(c.View, r)
-			return has
+			_, found := timeline.endOf(c.View, r)
+			return found
 		})
 	}
 	return nil
 }
 
-// findCopies returns the newest copy of each group that the backup has, or should have. It marks a
-// copy as Ahead unless a survivor's log is known to hold all of it.
+// findCopies returns the newest copy of each group that the backup stores, or should store. It
+// marks a copy as Ahead unless a survivor's log is known to contain all of it.
 func (cr *Comparer) findCopies(
 	ctx context.Context,
 	c *Comparison,
@@ -291,8 +294,8 @@ func (cr *Comparer) findCopies(
 				continue
 			}
 			copies[lost.group] = found
-			// For a copy of the group itself, findInSurvivorLogs checks whether a survivor's log
-			// has its end.
+			// A successor's copy is always ahead. The group's own is checked against the survivors'
+			// logs.
 			if found.Group == lost.group {
 				toCheck = append(toCheck, &backupEnd{
 					survivors:   lost,

@@ -16,47 +16,37 @@ import (
 )
 
 // When a group loses its quorum, the surviving replicas may be behind, and the lost nodes may have
-// uploaded (shipped) later writes to the backup. So a recovery first compares each such group with
-// the backup (internal/host/recovery/DESIGN.md#comparing-with-the-backup). The comparison reads no
-// data, only listings and the indexes of objects, and so needs no private key.
+// uploaded later writes. So a recovery first compares each such group with the backup
+// (internal/host/recovery/DESIGN.md#comparing-with-the-backup). The comparison needs no private
+// key.
 //
-// A timeline is one history of the cluster, with a folder of its own in the bucket. The recovery
-// itself may have begun a new timeline already. A group without a quorum is not shipped to the new
-// timeline, so the newest timeline that has anything of a keyspace has its newest state.
+// First it finds each group's end: the piece that reaches the highest log index. The recovery may
+// already have begun a new timeline. But a group without a quorum uploads nothing there, so the
+// newest timeline that contains a group also holds its newest state. Then it checks whether a
+// survivor's log contains that end (survivorlogs.go). If none does, the backup's copy is Ahead.
 //
-// A group's history is stored in pieces: full states (a base or a snapshot) and runs of commands
-// (changes). A piece's extent says what it covers: To is its last log index, and Last the time of
-// that. A piece is an object of its own, or a part of a pack. A timeline also has a watermark for
-// each keyspace, which records up to which index it was once complete.
-//
-// listTimelines finds each group's end in the timelines: the piece that reaches the highest log
-// index. findCopies then checks whether a survivor's log has that end. If none has, the backup's
-// copy is Ahead.
-//
-// If group 0 was recovered too, the catalog may have lost its last changes. The catalog records
-// each such recovery as a fork. The backup may then have keyspaces that the lost changes have
-// created or restored, and lostKeyspaces finds those. Of two keyspaces with the same name, the one
-// that has got it later is the "successor" (see nameowners.go).
+// If group 0 was recovered too, the catalog may have lost its last changes. The backup may then
+// contain keyspaces that those changes created or restored. LostKeyspaces finds them.
 
 const (
 	// ReachTimeout is how long the first listing of a comparison may take. A bucket that hangs must
-	// not hold a recovery up for long.
+	// not delay a recovery for long.
 	ReachTimeout = 2 * contents.ShipInterval
 	// timelinesAtOnce is the number of timelines that a comparison lists concurrently.
 	timelinesAtOnce = 4
 )
 
-// TimelineEnds records where each group's history ends in one timeline. earlier is false for the
-// present timeline.
+// TimelineEnds records where each group's history ends in one timeline.
 type TimelineEnds struct {
 	*contents.Reader
+	// Earlier is false for the present timeline.
 	Earlier bool
-	// Forks are the recoveries of group 0 that must be checked, because this timeline may have
-	// catalog changes that they have lost.
+	// Forks are the recoveries of group 0 that must be checked, because this timeline may contain
+	// catalog changes that they lost.
 	Forks      []catalog.Fork
 	watermarks contents.Watermarks
-	// ByName maps each keyspace name to the ends of the groups that have had it, oldest first.
-	// Groups that are not keyspaces are under the empty name.
+	// ByName maps each keyspace name to the ends of the groups that owned it, oldest first. Groups
+	// that are not keyspaces are under the empty name.
 	ByName map[string][]contents.GroupEnd
 }
 
@@ -66,63 +56,63 @@ type survivors struct {
 	group wire.GroupID
 	name  string
 	nodes []wire.NodeID
-	// revision is the highest that those replicas have, or 0 if that is not known.
+	// revision is the highest revision among those replicas, or 0 if it is not known.
 	revision int64
 }
 
-// hasOutlived reports whether an earlier recovery has let the group go on in place of its lost
-// successor, which ends at end. That recovery has raised the group's revision to its clock. The
-// group may have taken writes since, which the successor must not replace.
+// hasOutlived reports whether an earlier recovery let the group continue instead of its lost
+// successor, which ends at end. That recovery raised the group's revision to the clock. The group
+// may have taken writes since, which the successor must not replace.
 func (s survivors) hasOutlived(view *catalog.View, end contents.GroupEnd) bool {
 	wasRaised := revisions.FromClock(s.revision) && s.revision >= revisions.Fresh(0, contents.TimeAt(end.Last.Last))
 	return view.Recovery().Index != 0 && wasRaised && s.revision > end.Revision
 }
 
-// Comparison is the listing of the backup that a recovery works from. lives has the present
-// timeline first, and then the earlier ones from the newest to the oldest.
+// Comparison is the listing of the backup that a recovery works from.
 type Comparison struct {
-	View      *catalog.View
+	View *catalog.View
+	// Timelines begins with the present timeline, followed by the earlier ones, newest first.
 	Timelines []*TimelineEnds
-	// shipped says how far each group was shipped, as this node knew it before the listing.
+	// shipped holds each group's position, as this node knew it before the listing.
 	shipped map[wire.GroupID]progress.Position
-	// settings say which place was listed. elsewhere is true if that is not the cluster's own (see
-	// namedlocation.go). All its timelines then count as earlier ones, since the cluster ships to
-	// none.
+	// settings name the location that was listed. elsewhere is true if that is not the cluster's
+	// own (see namedlocation.go). All its timelines then count as earlier ones, since the cluster
+	// uploads to none of them.
 	settings  catalog.Backup
 	elsewhere bool
 }
 
-// findForksToCheck sets l.forks to those of forks against which the timeline must still be checked.
-func (l *TimelineEnds) findForksToCheck(ctx context.Context, forks []catalog.Fork) error {
-	unchecked, settled, err := uncheckedForks(ctx, l.Bucket, l.TimelineID, forks)
-	// An operator can declare that the differences between a timeline and the catalog have been
-	// dealt with (see Settle). Its forks then need no check.
+// findForksToCheck sets Forks to the forks against which the timeline must still be checked.
+func (te *TimelineEnds) findForksToCheck(ctx context.Context, forks []catalog.Fork) error {
+	unchecked, settled, err := uncheckedForks(ctx, te.Bucket, te.TimelineID, forks)
+	// An operator can declare the differences between a timeline and the catalog settled (see
+	// RecoveryHandler.Settle). Its forks then need no check.
 	if !settled {
-		l.Forks = unchecked
+		te.Forks = unchecked
 	}
 	return err
 }
 
-// List fills byName. It lists only the folders of the given groups if they are few and the timeline
-// has no forks to check. Otherwise it lists all keyspaces.
-func (l *TimelineEnds) List(ctx context.Context, view *catalog.View, groups []survivors) error {
-	a, err := l.ReadAccount(ctx, contents.AboutGroups)
+// List fills ByName. If the groups are few and there are no forks to check, it lists only those
+// groups' folders. Otherwise it lists all keyspaces.
+func (te *TimelineEnds) List(ctx context.Context, view *catalog.View, groups []survivors) error {
+	a, err := te.ReadAccount(ctx, contents.AboutGroups)
 	if err != nil {
 		return err
 	} else if a.UnreadMarks != nil {
 		return a.UnreadMarks
 	}
-	l.watermarks = a.Marks
+	te.watermarks = a.Marks
 
 	visit := func(h *contents.History) error {
 		end := h.FindEnd()
 		end.Owner = contents.NameOwnerOf(nil, h)
-		l.ByName[end.Last.Name] = append(l.ByName[end.Last.Name], end)
+		te.ByName[end.Last.Name] = append(te.ByName[end.Last.Name], end)
 		return nil
 	}
-	// For eachKeyspace, the empty name stands for all keyspaces.
+	// For EachKeyspace, the empty name stands for all keyspaces.
 	names := map[string]bool{"": true}
-	if len(l.Forks) == 0 && len(groups) <= contents.FewNames {
+	if len(te.Forks) == 0 && len(groups) <= contents.FewNames {
 		clear(names)
 		for _, r := range groups {
 			names[r.shippedName(view)] = true
@@ -132,14 +122,14 @@ func (l *TimelineEnds) List(ctx context.Context, view *catalog.View, groups []su
 	}
 
 	for name := range names {
-		if err := l.EachKeyspace(ctx, name, contents.NewestState, visit); err != nil {
+		if err := te.EachKeyspace(ctx, name, contents.NewestState, visit); err != nil {
 			return err
 		}
 	}
 
 	// Add the groups that are not keyspaces.
 	err = a.EachOtherGroup(visit)
-	for name, ends := range l.ByName {
+	for name, ends := range te.ByName {
 		if name != "" {
 			slices.SortFunc(ends, func(a, b contents.GroupEnd) int { return contents.CompareOwners(a.Owner, b.Owner) })
 		}
@@ -147,7 +137,7 @@ func (l *TimelineEnds) List(ctx context.Context, view *catalog.View, groups []su
 	return err
 }
 
-// shippedName returns the name under which the backup has the group. A group that a restore has
+// shippedName returns the name under which the backup stores the group. A group that a restore
 // replaced keeps the folder of its former name.
 func (s survivors) shippedName(view *catalog.View) string {
 	if g, _ := view.FindGroup(s.group); g.Stage().HasLostName() {
@@ -156,9 +146,9 @@ func (s survivors) shippedName(view *catalog.View) string {
 	return s.name
 }
 
-// formerName returns the name that the group has lost, or "". A keyspace that the rise to the floor
-// has made live (catalog.Group.WasResumed) is in that folder until it has a base under its own
-// name, which it cannot get without a quorum.
+// formerName returns the name that the group lost, or "". A keyspace that an upgrade made live
+// again (catalog.Group.WasResumed) stays in the folder of that name until it uploads a base under
+// its own name, which takes a quorum.
 func (s survivors) formerName(view *catalog.View) string {
 	g, _ := view.FindGroup(s.group)
 	return g.FormerName
@@ -166,39 +156,39 @@ func (s survivors) formerName(view *catalog.View) string {
 
 // endOf returns the end of a group's history in this timeline. If a lost catalog change gave the
 // group's name to a successor, it returns the end of the successor's history instead.
-func (l *TimelineEnds) endOf(view *catalog.View, group survivors) (contents.GroupEnd, bool) {
+func (te *TimelineEnds) endOf(view *catalog.View, group survivors) (contents.GroupEnd, bool) {
 	name := group.shippedName(view)
-	end, lost := l.lostKeyspace(view, name)
+	end, lost := te.lostKeyspace(view, name)
 	if lost && name == group.name && end.Last.Group != group.group && !group.hasOutlived(view, end) {
 		return end, true
 	}
-	if end, has := l.ownEnd(name, group.group); has {
+	if end, has := te.ownEnd(name, group.group); has {
 		return end, true
 	}
-	return l.ownEnd(group.formerName(view), group.group)
+	return te.ownEnd(group.formerName(view), group.group)
 }
 
-// ownEnd returns the end of the history that the group itself has under name in this timeline.
-func (l *TimelineEnds) ownEnd(name string, group wire.GroupID) (contents.GroupEnd, bool) {
-	i := slices.IndexFunc(l.ByName[name], func(end contents.GroupEnd) bool {
+// ownEnd returns the end of the history that this timeline stores for the group itself under name.
+func (te *TimelineEnds) ownEnd(name string, group wire.GroupID) (contents.GroupEnd, bool) {
+	i := slices.IndexFunc(te.ByName[name], func(end contents.GroupEnd) bool {
 		return end.Last.Group == group
 	})
 	if i < 0 {
 		return contents.GroupEnd{}, false
 	}
-	return l.ByName[name][i], true
+	return te.ByName[name][i], true
 }
 
 // lostKeyspace returns the end of the timeline's newest keyspace with that name. It also reports
-// whether that keyspace got the name through a change that the catalog has lost. That requires that
-// the keyspace is not deleted, and is newer than any that has the name in the catalog view.
-func (l *TimelineEnds) lostKeyspace(view *catalog.View, name string) (contents.GroupEnd, bool) {
-	// A keyspace that has lost the name in view has had it before any lost one, whatever the time
-	// of its base.
-	ends := slices.DeleteFunc(slices.Clone(l.ByName[name]), func(end contents.GroupEnd) bool {
+// whether that keyspace got the name through a change that the catalog lost. Such a keyspace is not
+// deleted, and is newer than the name's owner in view.
+func (te *TimelineEnds) lostKeyspace(view *catalog.View, name string) (contents.GroupEnd, bool) {
+	// A keyspace that view shows as a former owner owned the name before any lost keyspace did,
+	// whatever the time of its base.
+	ends := slices.DeleteFunc(slices.Clone(te.ByName[name]), func(end contents.GroupEnd) bool {
 		return view.StageOf(end.Last.Group).HasLostName()
 	})
-	if name == "" || len(ends) == 0 || isTemporaryName(l.ByName, name) {
+	if name == "" || len(ends) == 0 || isTemporaryName(te.ByName, name) {
 		return contents.GroupEnd{}, false
 	}
 	end := ends[len(ends)-1]
@@ -208,23 +198,23 @@ func (l *TimelineEnds) lostKeyspace(view *catalog.View, name string) (contents.G
 		end = ends[n-2]
 	}
 	isLater := recovery.GotNameAfter(view, end.Last.Group, owner)
-	return end, !end.Deleted && isLater && l.isLost(view, end.Last.Extent)
+	return end, !end.Deleted && isLater && te.isLost(view, end.Last.Extent)
 }
 
 // isLost reports whether the piece with the extent e may stem from a catalog change that a recovery
-// has lost.
-func (l *TimelineEnds) isLost(view *catalog.View, e records.Extent) bool {
-	return slices.ContainsFunc(l.Forks, func(f catalog.Fork) bool {
+// lost.
+func (te *TimelineEnds) isLost(view *catalog.View, e records.Extent) bool {
+	return slices.ContainsFunc(te.Forks, func(f catalog.Fork) bool {
 		return lostAt(f, view, e) != ""
 	})
 }
 
-// copyOf describes a group's end in the form in which the operator's client gets it.
-func (l *TimelineEnds) copyOf(end contents.GroupEnd) ops.BackupCopy {
+// copyOf describes a group's end for the operator's client.
+func (te *TimelineEnds) copyOf(end contents.GroupEnd) ops.BackupCopy {
 	c := ops.BackupCopy{
 		Index:    end.Last.To,
-		Timeline: l.Timeline(),
-		Earlier:  l.Earlier,
+		Timeline: te.Timeline(),
+		Earlier:  te.Earlier,
 		Name:     end.Last.Name,
 		Group:    end.Last.Group,
 		Time:     end.Last.Last,
@@ -235,10 +225,11 @@ func (l *TimelineEnds) copyOf(end contents.GroupEnd) ops.BackupCopy {
 	return c
 }
 
-// LostKeyspaces returns the keyspaces that lost changes of the catalog have created or restored,
-// by name.
+// LostKeyspaces returns the keyspaces that lost changes of the catalog created or restored. They
+// are ordered by timeline, and then by name.
 func (c *Comparison) LostKeyspaces() (list []ops.BackupCopy) {
-	newest := map[string]wire.GroupID{} // The newest group of each name in the lives seen so far.
+	// newest holds the newest group of each name in the timelines seen so far.
+	newest := map[string]wire.GroupID{}
 	for _, timeline := range c.Timelines {
 		for _, name := range slices.Sorted(maps.Keys(timeline.ByName)) {
 			end, lost := timeline.lostKeyspace(c.View, name)
@@ -254,8 +245,13 @@ func (c *Comparison) LostKeyspaces() (list []ops.BackupCopy) {
 	return list
 }
 
+// review returns what recoveries of group 0 lost.
+func (c *Comparison) review() ops.BackupReview {
+	return ops.BackupReview{Keyspaces: c.LostKeyspaces(), LaterCatalogs: c.laterCatalogs()}
+}
+
 // replacedUpTo returns ops.BackupComparison.ReplacedUpTo. Only stored pieces count, and no
-// watermark, because the recovery deletes the group on the strength of them.
+// watermark, because the recovery relies on the result when it deletes the group.
 func (c *Comparison) replacedUpTo(
 	groups []survivors,
 	copies map[wire.GroupID]ops.BackupCopy,
@@ -276,7 +272,7 @@ func (c *Comparison) replacedUpTo(
 	return upTo
 }
 
-// laterCatalogs returns the timelines that have a catalog with changes which a recovery may have
+// laterCatalogs returns the timelines whose saved catalog contains changes that a recovery may have
 // lost, oldest first.
 func (c *Comparison) laterCatalogs() (timelines []string) {
 	for _, timeline := range slices.Backward(c.Timelines) {
@@ -288,12 +284,15 @@ func (c *Comparison) laterCatalogs() (timelines []string) {
 	return timelines
 }
 
-// copyIn returns the copy that one timeline has, or should have, of the group lost, and the last
-// piece of that copy. exists is false if the timeline certainly never had the group.
-func (c *Comparison) copyIn(timeline *TimelineEnds, lost survivors) (found ops.BackupCopy, last contents.Piece, exists bool) {
+// copyIn returns the copy of the group lost that one timeline stores, or should store, and the last
+// piece of that copy. exists is false if the timeline certainly never contained the group.
+func (c *Comparison) copyIn(
+	timeline *TimelineEnds,
+	lost survivors,
+) (found ops.BackupCopy, last contents.Piece, exists bool) {
 	end, has := timeline.endOf(c.View, lost)
-	// shipped is the index that the backup should have, by the timeline's stored record (the
-	// watermark) or by this node's own knowledge. It is beyond end if objects are missing.
+	// shipped is the index that the backup should reach, according to the timeline's watermark or
+	// to this node's position. It is beyond end if objects are missing.
 	mark := timeline.watermarks[lost.group]
 	shipped := mark.To
 	if at := c.shipped[lost.group]; !timeline.Earlier && at.Name != "" {
@@ -305,8 +304,8 @@ func (c *Comparison) copyIn(timeline *TimelineEnds, lost survivors) (found ops.B
 	}
 
 	found = timeline.copyOf(end)
-	// A pack that cannot be read may have later changes of a keyspace, so it is in doubt where the
-	// copy really ends.
+	// A pack that cannot be read may contain later changes of a keyspace, so the end of the copy is
+	// in doubt.
 	err := timeline.UnreadableSince(max(end.Last.Last, mark.Until))
 	if err != nil && lost.name != "" {
 		found.Doubt = err.Error()

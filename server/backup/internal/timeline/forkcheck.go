@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
-	"time"
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/tenant/certauth"
@@ -19,8 +17,8 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// ForkCheck gathers the evidence for the fork detector, and leaves a folder that proves to hold
-// another history. Only the goroutine of the rounds uses it.
+// ForkCheck gathers the evidence for the ForkDetector, and leaves a folder that proves to hold
+// another history. Only the goroutine of the upload rounds uses it.
 type ForkCheck struct {
 	*local.Node
 	positions    *progress.Positions
@@ -31,8 +29,8 @@ type ForkCheck struct {
 	afterListing func(context.Context, *local.Target)
 }
 
-// CheckHistory does the remaining work that ownsFolder waits for: it lists the folder, and verifies
-// the unverified groups. If it finds a fork, it has the cluster begin another timeline.
+// CheckHistory does the work that ForkDetector.OwnsFolder waits for: it lists the folder, and
+// verifies the unverified groups. If it finds a fork, it makes the cluster begin a new timeline.
 func (c *ForkCheck) CheckHistory(ctx context.Context, t *local.Target) error {
 	known := c.forks.knownHistory()
 	if known.Series != t.Settings.Series {
@@ -79,10 +77,9 @@ func (c *ForkCheck) findForkInLogs(ctx context.Context, t *local.Target, pieces 
 	if c.Verifier.verifyPieces(ctx, t, pieces) == "" {
 		return ""
 	}
-	// The sign of a fork may be false. A peer may have shipped the piece after this node last
+	// The sign of a fork may be false. A peer may have uploaded the piece after this node last
 	// fetched the positions. If the leader's clock was ahead, the commands in the log are dated
-	// later than that piece, and so look like those of another history. So fetch the positions and
-	// check again.
+	// later than that piece, and look like another history. So fetch the positions and check again.
 	c.positions.FetchAllPositions(ctx, t)
 	return c.Verifier.verifyPieces(ctx, t, pieces)
 }
@@ -90,49 +87,46 @@ func (c *ForkCheck) findForkInLogs(ctx context.Context, t *local.Target, pieces 
 // leaveForkedFolder tells the peers of the fork, marks the folder, and moves on to a new timeline.
 func (c *ForkCheck) leaveForkedFolder(ctx context.Context, t *local.Target, fork string) error {
 	c.forks.exchangeHistory(ctx, HistoryState{Series: t.Settings.Series, Fork: fork})
-	err := fmt.Errorf("the backup has another history of this cluster: %s", fork)
+	err := fmt.Errorf("the backup holds another history of this cluster: %s", fork)
 	if !t.ForkMarked {
 		bounded, cancel := context.WithTimeout(ctx, contents.ShipInterval)
 		defer cancel()
 		key := records.ForkKey(t.TimelineID, t.Settings.Series)
-		putErr := t.Bucket.Put(bounded, key, strings.NewReader(contents.FormatTime(time.Now().UnixMilli())))
+		putErr := t.Bucket.Put(bounded, key, local.MarkerContent())
 		t.ForkMarked = putErr == nil
 	}
 	switch {
 	case !c.CatalogHasLeader():
-		return err // No life can begin without group 0, so report the fork.
+		return err // No timeline can begin without group 0, so report the fork.
 	case !c.Leads(wire.MetadataGroup):
-		return nil // The leader of group 0 begins the life, or reports why it cannot.
+		return nil // The leader of group 0 begins the timeline, or reports why it cannot.
 	}
 
-	// A node that was given up must not begin a timeline, which would pass for the latest.
+	// A gone node must not begin a timeline, because a restore would take it for the latest.
 	if shutOut := CheckNotShutOut(ctx, t, c.Host.View(), c.Host.NodeID()); errors.Is(shutOut, ErrShutOut) {
 		return shutOut
 	}
-	// Nor must a clone, to which its running original's uploads look like a fork.
+	// Nor must a clone, to which the uploads of its running original look like a fork.
 	if refusal := c.heartbeats.CheckHeartbeat(ctx, t); refusal != nil {
 		return errors.Join(err, refusal)
 	}
 
 	next := records.NewTimelineID()
-	// records.NextTimelineID gives an id that marks the new timeline as the successor of the old
-	// one, so that a recovery may take data from the old one. Use it only if the cluster has been
-	// recovered from the loss of nodes. A timeline that was left only because of a revert must not
-	// supply data.
+	// An id from records.NextTimelineID marks the new timeline as a descendant of the old one, so a
+	// recovery may take data from the old one. Use it only if the cluster was recovered from the
+	// loss of nodes. A timeline that was left only because of a revert must not supply data.
 	if r := c.Host.View().Recovery(); r.Index != 0 || len(r.Gone) > 0 {
 		next = records.NextTimelineID(t.TimelineID)
 	}
 	if failure := c.registry.beginTimeline(ctx, *t, next); failure != nil {
 		return errors.Join(err, failure)
 	}
-	c.Log.Warn("the backup has another history of this cluster", "reason", fork)
+	c.Log.Warn("the backup holds another history of this cluster", "reason", fork)
 	return nil
 }
 
-// ListHistory lists the folder, and returns the last piece of each group as unverified. If the
-// folder marks a group as deleted (with a piece of records.KindEnded) and the catalog does not, it
-// returns that marker as the group's last piece. It sets Fork in the result if the listing alone
-// proves a fork.
+// ListHistory lists the folder, and returns the last piece of each group as unverified. It sets
+// Fork in the result if the listing alone proves a fork.
 func (c *ForkCheck) ListHistory(ctx context.Context, t *local.Target) (HistoryState, error) {
 	ctx, cancel := c.WhileFollowed(ctx, t.Settings)
 	defer cancel()
@@ -143,45 +137,45 @@ func (c *ForkCheck) ListHistory(ctx context.Context, t *local.Target) (HistorySt
 		return state, err
 	}
 
-	// Any object in this folder is the marker of a fork.
+	// Any object in this folder is a fork marker.
 	for _, err := range t.Bucket.List(ctx, records.ForksFolder(t.TimelineID)) {
-		state.Fork = "that was found before"
+		state.Fork = "a node found and marked the fork earlier"
 		return state, err
 	}
 
-	// The inventory is a stored list of objects, which a Reader can use in place of a listing.
 	r := t.Reader()
-	// A node that starts without its peers is often about to be recovered.
+	// Keep the indexes: a node that starts without its peers is often about to be recovered, and
+	// will need them again.
 	defer c.Indexes.Share(r)()
 	visit := func(history *contents.History) error {
 		last := slices.MaxFunc(history.Pieces, func(a, b contents.Piece) int {
 			return cmp.Or(cmp.Compare(a.To, b.To), cmp.Compare(a.Last, b.Last))
 		})
-		// The folder says that the group was deleted, and the catalog does not. That piece is then
-		// the one to verify.
+		// If the folder marks the group as deleted and the catalog does not, that marker is the
+		// piece to verify.
 		if ends := history.OfKind(records.KindEnded); len(ends) > 0 && isForeign(c.Host.View(), ends[0].Extent) {
 			last = ends[0]
 		}
 		state.Unverified = append(state.Unverified, UnverifiedPiece{last.Extent, startedAt})
 		if len(history.OfKind(records.KindEnded)) == 0 && hasReusedID(c.Host.View(), last.Extent) {
-			state.Fork = "the catalog has never had its keyspace " + last.Name
+			state.Fork = "the catalog does not know its keyspace " + last.Name
 		}
 		// Revisions that fall or jump without a reason show that the folder mixes two histories.
 		if r.CheckRevisions(ctx, history) != nil {
-			state.Fork = "it is mixed in keyspace " + last.Name
+			state.Fork = "it mixes two histories of keyspace " + last.Name
 		}
 		return nil
 	}
 	err := r.EachGroup(ctx, contents.NewestState, visit)
-	// The inventory has only the objects that are needed to restore the newest states. Without the
+	// The inventory lists only the objects that a restore of the newest states needs. Without the
 	// older objects, a history may seem mixed although it is not, so list them all.
 	if err == nil && state.Fork != "" && r.UsedInventory {
 		state.Fork, state.Unverified = "", nil
 		err = r.EachGroup(ctx, contents.WholeHistory, visit)
 	}
 
-	// An empty folder gets its inventory and its floor immediately. If that fails, the first audit
-	// and the first sorting store them.
+	// An empty folder gets its inventory and its sorted-up-to mark immediately. If that fails, the
+	// first audit and the first sorting store them.
 	if err == nil && len(state.Unverified) == 0 && !r.UsedInventory {
 		ctx, cancel := context.WithTimeout(ctx, contents.ShipInterval)
 		defer cancel()
@@ -192,7 +186,7 @@ func (c *ForkCheck) ListHistory(ctx context.Context, t *local.Target) (HistorySt
 }
 
 // isForeign reports whether the piece with the extent e contradicts the catalog: no earlier state
-// of this catalog can have produced it. That is so if the catalog does not have the group as
+// of this catalog can have produced it. That is so if the catalog does not list the group as
 // deleted, and one of these holds:
 //   - The catalog does not know the group.
 //   - The piece marks the group as deleted.
@@ -204,9 +198,9 @@ func isForeign(view *catalog.View, e records.Extent) bool {
 	return !contents.IsDeleted(view, e.Group) && (!found || e.Kind == records.KindEnded || otherName)
 }
 
-// hasReusedID reports whether the catalog has deleted a group with the id of the keyspace in e, but
-// has never had a keyspace of that name. A revert makes the catalog give ids out again, so that
-// tombstone is another keyspace's. Taken for e's, it would let the only copy expire.
+// hasReusedID reports whether the catalog deleted a group with the id of e's keyspace, but never
+// knew a keyspace of that name. After a revert the catalog hands out the same ids again, so the
+// tombstone belongs to another keyspace. If it were applied to e, the only copy would expire.
 func hasReusedID(view *catalog.View, e records.Extent) bool {
 	if e.Name == "" || stage.IsSuccessorName(e.Name) || !contents.IsDeleted(view, e.Group) {
 		return false

@@ -16,16 +16,7 @@ import (
 	"flotilla/server/backup/internal/progress"
 )
 
-// This file detects forks. The backup of a cluster is a folder in a bucket, and the Shipper of each
-// node uploads ("ships") the commands of its groups there. If all disks of the cluster are reverted
-// to an earlier state, the folder has commands that the cluster has lost. That is a fork. The rules
-// against it are at forkDetector. The file uses these words:
-//   - A timeline is one history of the cluster, and has a folder of its own.
-//   - A piece is a stored part of one group's history. An extent says which part that is.
-//   - A group's position is the log index up to which the nodes remember having shipped it.
-//   - A target is the opened bucket with the backup's settings.
-//
-// historyService is the call with which two nodes exchange their historyState.
+// historyService is the call with which two nodes exchange their HistoryState.
 var historyService = peerrpc.NewService(
 	"backup.history", peerrpc.Record[HistoryState](&local.Codec), peerrpc.Record[HistoryState](&local.Codec),
 )
@@ -34,34 +25,33 @@ var historyService = peerrpc.NewService(
 // checked again. A virtual machine that is reverted together with its memory sees a larger jump.
 const maxClockJump = 10 * time.Second
 
-// HistoryState is what a node knows about the backup's folder (see forkDetector). It is the request
+// HistoryState is what a node knows about the backup's folder (see ForkDetector). It is the request
 // and the reply of historyService.
 type HistoryState struct {
-	// Series is the catalog.Backup.Series to which the other fields apply. A new series begins when
-	// the data uploaded so far stops counting, as after a change of the backup's location.
+	// Series is the catalog.Backup.Series to which the other fields apply.
 	Series uint64
-	// Followed lists each series that the node has used since it started, and the last one from
-	// before its start. chooseFolder recognizes the cluster's own timeline by them.
+	// Followed lists each series that the node used since it started, and the last one from before
+	// its start. Registry.ChooseFolder recognizes the cluster's own timeline by them.
 	Followed []uint64
-	// Listed says that the node has the result of a listing of the folder.
+	// Listed is true once the node or one of its peers listed the folder.
 	Listed bool
-	// Unverified has the last piece (in the field Last) of each group that is still unverified.
+	// Unverified holds the last piece of each group that is still unverified.
 	Unverified []UnverifiedPiece
 	// Fork describes the evidence of a fork. It is empty if no fork is known.
 	Fork string `cut:"text"`
 }
 
-// ForkDetector protects the backup after a fork. Shipping into the folder would then mix two
-// histories. Nothing on the reverted disks looks wrong, so the folder is the only evidence. The
-// rules are:
-//  1. A node ships, sorts and deletes nothing until it has listed the folder, or has received the
+// ForkDetector decides whether this node may write to the folder. After a fork, an upload would mix
+// two histories there. Nothing on reverted disks looks wrong, so the folder is the only evidence.
+// The rules are:
+//  1. A node uploads, sorts and deletes nothing until it has listed the folder, or received the
 //     result of a listing from a running peer.
 //  2. A group is unverified if its last piece in the folder is beyond its position. The group is
-//     not shipped until its log proves to have the commands of that piece too.
+//     not uploaded until its log proves to contain the commands of that piece.
 //  3. A piece is foreign if the local catalog cannot have produced it. Its group is unverified
-//     until group 0 confirms that catalog.
-//  4. Once a node has found a fork, it ships nothing more to that folder. It leaves a marker object
-//     there, because the logs show the fork only for a while. The cluster then begins a new
+//     until group 0 confirms that the local catalog is up to date.
+//  4. A node that finds a fork uploads nothing more to that folder. It leaves a marker there,
+//     because the logs show the fork only until they are compacted. The cluster then begins a new
 //     timeline.
 type ForkDetector struct {
 	*local.Node
@@ -74,18 +64,19 @@ type ForkDetector struct {
 	// startedAt is when the node began to use that location, or last saw the clock jump.
 	// clockCheckedAt is when it last checked for a jump.
 	startedAt, clockCheckedAt time.Time
-	// logEnds has the last index that the local log of each group had at startedAt. It leaves out
-	// the keyspaces, whose commands have times.
+	// logEnds holds the last index of each local log at startedAt. It omits the keyspaces, whose
+	// commands carry times.
 	logEnds map[flotilla.GroupID]flotilla.Index
 	// listedAt is when the node got the result of a listing, or zero before that.
 	listedAt   time.Time
 	Unverified map[flotilla.GroupID]UnverifiedPiece
-	// fork describes the evidence that the folder has another history. It is empty without a fork.
+	// fork describes the evidence that the folder holds another history. It is empty without a
+	// fork.
 	fork string
 }
 
-// Lock locks the detector, and returns the backup's present settings. It resets the detector if the
-// folder has changed or the clock has jumped. The caller must unlock it.
+// Lock locks Mu, and returns the backup's present settings. It resets the detector if the folder
+// changed or the clock jumped. The caller must unlock Mu.
 func (d *ForkDetector) Lock() catalog.Backup {
 	d.Mu.Lock()
 	b, now := d.Host.View().Backup(), time.Now()
@@ -105,7 +96,8 @@ func (d *ForkDetector) Lock() catalog.Backup {
 	return b
 }
 
-// forgetListing makes the node list t's folder again before it ships, if that is the present one.
+// forgetListing makes the node list t's folder again before it uploads, if that is the present
+// folder.
 func (d *ForkDetector) forgetListing(t *local.Target) {
 	d.Lock()
 	defer d.Mu.Unlock()
@@ -143,7 +135,7 @@ func (d *ForkDetector) logEndsOfOtherGroups() map[flotilla.GroupID]flotilla.Inde
 	return ends
 }
 
-// wallClockLead returns how much more time the wall clock has counted between two readings than the
+// wallClockLead returns how much more time the wall clock counted between two readings than the
 // monotonic clock. Round(0) strips the monotonic reading from a time.
 func wallClockLead(then, now time.Time) time.Duration {
 	wall, monotonic := now.Round(0).Sub(then), now.Sub(then)
@@ -160,8 +152,8 @@ func (d *ForkDetector) MergeHistoryState(state HistoryState) HistoryState {
 		if state.Listed && d.listedAt.IsZero() {
 			d.listedAt = time.Now()
 			for _, pending := range state.Unverified {
-				// The listing may have two last pieces for one group id, under different names. If
-				// one of them is foreign, keep that one.
+				// The listing may contain two last pieces for one group id, under different names.
+				// If one of them is foreign, keep that one.
 				was, twice := d.Unverified[pending.Last.Group]
 				if !twice || !isForeign(d.Host.View(), was.Last) {
 					d.Unverified[pending.Last.Group] = pending
@@ -199,19 +191,19 @@ func (d *ForkDetector) exchangeHistory(ctx context.Context, state HistoryState) 
 	return d.MergeHistoryState(state)
 }
 
-// OwnsFolder reports whether this node may write to the folder: it has been listed, and no fork
-// is known.
+// OwnsFolder reports whether this node may write to the folder: it was listed, and no fork is
+// known.
 //
-// For the time followerCheckAfter after the listing, one unverified group also blocks all others,
+// For local.FollowerCheckAfter after the listing, one unverified group also blocks all others,
 // because a fork in one group is a fork in all. This applies only to a group that this node can
-// verify: it has a working replica here, and a majority of its voters is reachable.
+// verify: its local replica works, and a majority of its voters is reachable.
 func (d *ForkDetector) OwnsFolder() bool {
 	reached := d.Host.Reached()
 	d.Lock()
 	defer d.Mu.Unlock()
 	for g, pending := range d.Unverified {
 		if isForeign(d.Host.View(), pending.Last) {
-			// It is group 0 that verifies a foreign piece.
+			// A foreign piece is verified by group 0.
 			g = wire.MetadataGroup
 		}
 		r, here := d.Host.Replica(g)
@@ -223,6 +215,7 @@ func (d *ForkDetector) OwnsFolder() bool {
 	return !d.listedAt.IsZero() && d.fork == ""
 }
 
+// IsUnverified reports whether g must not be uploaded yet, because its last piece is unverified.
 func (d *ForkDetector) IsUnverified(g flotilla.GroupID) bool {
 	d.Mu.Lock()
 	defer d.Mu.Unlock()
@@ -233,10 +226,10 @@ func (d *ForkDetector) IsUnverified(g flotilla.GroupID) bool {
 // knownHistory returns what this node knows of the folder, by merging an empty state.
 func (d *ForkDetector) knownHistory() HistoryState { return d.MergeHistoryState(HistoryState{}) }
 
-// needsListing reports whether the node has neither the result of a listing nor knows of a fork.
+// needsListing reports whether the folder is not listed yet, and no fork is known.
 func (h HistoryState) needsListing() bool { return !h.Listed && h.Fork == "" }
 
-// NoteFork records evidence of a fork. The next round of shipping then leaves the folder.
+// NoteFork records evidence of a fork. The next upload round then leaves the folder.
 func (d *ForkDetector) NoteFork(settings catalog.Backup, evidence string) {
 	d.MergeHistoryState(HistoryState{Series: settings.Series, Fork: evidence})
 	d.requestRound()

@@ -16,18 +16,19 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// A move of the backup is no decision about what the former location has. That may be writes which
-// the cluster is known to lack, or writes that it has lost unnoticed while the location was down.
-// So the leader of group 0 visits each former location once (DESIGN.md#writes-left-behind):
+// Moving the backup decides nothing about the data at the former location. That location may hold
+// writes that are known to be missing from the cluster, or writes that the cluster lost unnoticed
+// while the location was down. So the leader of group 0 visits each former location once
+// (DESIGN.md#writes-left-behind):
 //
-//  1. It compares the timelines there with the cluster, including the one that the backup has left,
-//     and adds the result to the present record (see missingwrites.go).
-//  2. It leaves a note of where the backup has gone (see movednote.go).
+//  1. It compares the timelines there with the cluster, including the one that the backup left, and
+//     adds the result to the present record (see missingwrites.go).
+//  2. It leaves a note that says where the backup moved (see movednote.go).
 //
-// A backup is often moved because its location is gone, so a visit that fails is no finding. It is
-// repeated, at longer and longer intervals, for the retention period.
+// A backup is often moved because its location is gone, so a failed visit raises no finding. It is
+// repeated at growing intervals for one retention period.
 
-// FormerLocations visits and reports the locations that the backup has left.
+// FormerLocations visits and reports the locations that the backup left.
 type FormerLocations struct {
 	*local.Node
 	heartbeats    *Heartbeats
@@ -35,8 +36,8 @@ type FormerLocations struct {
 	search        *lossSearch
 }
 
-// visitFormerLocations makes the visits that are due, until the Shipper stops. It holds no lock
-// while it reads a former location, which may hang.
+// visitFormerLocations makes the visits that are due, until the node stops. It holds no lock while
+// it reads a former location, which may hang.
 func (l *FormerLocations) visitFormerLocations() {
 	lastTry := map[uint64]time.Time{}
 	for syncutil.Sleep(l.Ctx, contents.ShipInterval) == nil {
@@ -49,7 +50,8 @@ func (l *FormerLocations) visitFormerLocations() {
 				break
 			}
 			v := record.visitOf(former.Series)
-			// A later stay at the same location has compared the timelines of this one.
+			// If the backup returned to this location later, that stay already compared its
+			// timelines.
 			hasReturned := slices.ContainsFunc(locations[i+1:], func(b catalog.Backup) bool {
 				return contents.IsAt(b, former.To, former.Endpoint)
 			})
@@ -70,15 +72,15 @@ func isVisitDue(v records.Visit, lastTry time.Time) bool {
 	return time.Since(lastTry) >= pause
 }
 
-// visitFormerLocation does what v has left to do at the location former, which the backup has left
+// visitFormerLocation does the remaining steps of v at the location former, which the backup left
 // for next. It stores the result in the record of the present location.
 func (l *FormerLocations) visitFormerLocation(v records.Visit, former, next, present catalog.Backup) {
 	ctx, cancel := l.WhileFollowed(l.Ctx, present)
 	defer cancel()
-	// The function may outlast readTimelines, so it hands its result over through a channel.
+	// visit may outlast ReadTimelines, so it hands its result over through a channel.
 	compared := make(chan missingWritesRecord, 1)
 	isCompared := v.Compared
-	err := l.ReadTimelines(ctx, former, ReachTimeout, func(ctx context.Context, t *local.Target, found map[wire.ClusterID]contents.FoundTimeline) error {
+	visit := func(ctx context.Context, t *local.Target, found map[wire.ClusterID]contents.FoundTimeline) error {
 		if !isCompared {
 			record, err := l.compareFormerLocation(ctx, t, found[t.TimelineID])
 			if err != nil {
@@ -87,12 +89,14 @@ func (l *FormerLocations) visitFormerLocation(v records.Visit, former, next, pre
 			compared <- record
 		}
 		return l.leaveNote(ctx, t, next)
-	})
+	}
+	err := l.ReadTimelines(ctx, former, ReachTimeout, visit)
 	if ctx.Err() != nil {
 		return
 	}
 
-	// A later try would write to another cluster's folder if that cluster happened to be down.
+	// Give up on another cluster's folder. A retry would write to it if that cluster happened to be
+	// down.
 	if errors.Is(err, errOtherCluster) {
 		err = nil
 	}
@@ -123,14 +127,18 @@ func (l *FormerLocations) visitFormerLocation(v records.Visit, former, next, pre
 	})
 }
 
-// compareFormerLocation returns the record of the former location t, with the entries of the
-// timeline left, which is the cluster's last there.
-func (l *FormerLocations) compareFormerLocation(ctx context.Context, t *local.Target, left contents.FoundTimeline) (missingWritesRecord, error) {
+// compareFormerLocation returns the record of the former location t, and adds the entries of left,
+// the cluster's last timeline there.
+func (l *FormerLocations) compareFormerLocation(
+	ctx context.Context,
+	t *local.Target,
+	left contents.FoundTimeline,
+) (missingWritesRecord, error) {
 	_, record, err := l.search.loadMissingWrites(ctx, t)
 	if err != nil {
 		return record, err
 	}
-	left.ID = t.TimelineID // The place may have lost the objects that announce the life.
+	left.ID = t.TimelineID // The objects that announce the timeline may be lost.
 	entries, err := l.search.listEnds(ctx, t, left)
 	if err != nil {
 		return record, err
@@ -140,14 +148,15 @@ func (l *FormerLocations) compareFormerLocation(ctx context.Context, t *local.Ta
 	return record, err
 }
 
-// knowsAllLocations reports whether view has all locations that the backup has left. Only a cluster
-// that was founded at level 8 or later has a mark, and has always remembered them.
+// knowsAllLocations reports whether view lists every location that the backup left. Only a cluster
+// that was founded at level 8 or later recorded them from the start.
 func knowsAllLocations(view *catalog.View) bool {
 	return view.Founded() > wire.FoundingUnmarked && len(view.FormerBackups()) < catalog.MaxFormerBackups
 }
 
-// HandleShowLeftTimelines leaves out the locations from which another cluster keeps this one out.
-// The answer leads to purges, and what a clone has deleted may be in use at its original.
+// HandleShowLeftTimelines lists the timelines that the cluster left, at former locations and at the
+// present one. It omits the locations from which another cluster excludes this one: the answer
+// leads to purges, and what a clone deleted may still be in use at its original.
 func (l *FormerLocations) HandleShowLeftTimelines(ctx context.Context, _ ops.None) (left ops.LeftTimelines, _ error) {
 	view := l.Host.View()
 	present := view.Backup()
@@ -169,7 +178,8 @@ func (l *FormerLocations) HandleShowLeftTimelines(ctx context.Context, _ ops.Non
 	earlier, err := l.earlierTimelines(ctx, present)
 	for _, id := range earlier {
 		location := ops.FormerLocation{Location: present.To, Endpoint: present.Endpoint}
-		left.Timelines = append(left.Timelines, ops.LeftTimeline{Location: location, Timeline: id.String(), AtPresentLocation: true})
+		timeline := ops.LeftTimeline{Location: location, Timeline: id.String(), AtPresentLocation: true}
+		left.Timelines = append(left.Timelines, timeline)
 	}
 	left.HasListed = err == nil
 	return left, nil

@@ -13,18 +13,18 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// This file keeps a node that a recovery has given up from changing the backup
-// (DESIGN.md#markers-and-the-floor). Such a node may only have been paused or cut off, and still
-// reach the bucket. It cannot hear of the recovery from the survivors, so it looks for their
-// markers in the bucket (see gonenodes.go).
+// A gone node may only have been paused or cut off, and may still reach the bucket. It must not
+// change the backup (DESIGN.md#markers-and-the-floor). It cannot hear of the recovery from the
+// survivors, so it looks for their markers in the bucket (see gonenodes.go).
 
-// shutOutCheckLasts is how long a node goes on writing after it has found that it is not shut out.
+// shutOutCheckLasts is how long a node continues to write after it found that it is not shut out.
 const shutOutCheckLasts = time.Second
 
-// ShutOutListingLasts is how long a node that writes relies on the answers of the members alone.
+// ShutOutListingLasts is how long a node relies on the answers of the other members alone, before
+// it lists the markers again.
 const ShutOutListingLasts = time.Minute
 
-// ErrShutOut is the error of every change that a node tries after it was given up.
+// ErrShutOut is the error of every change that a gone node attempts.
 var ErrShutOut = errors.New("the backup shows that the cluster was recovered without this node: " +
 	"stop it, or if it is to keep running, as after a recovery of a clone, give its backup another location")
 
@@ -34,18 +34,20 @@ type Gate struct {
 	*local.Node
 	heartbeats *Heartbeats
 
-	// Turn is a lock that guards the other fields, and is held during a check. It is a channel so
+	// Turn is a lock that guards the fields below, and is held during a check. It is a channel so
 	// that a caller can give up.
 	Turn chan struct{}
-	// Location is the folder whose markers were last listed, and members are the nodes that the
-	// cluster had then.
+	// Location is the folder whose markers were last listed, and Members are the cluster's nodes at
+	// that time.
 	Location local.BackupLocation
 	Members  []wire.NodeID
-	// CheckedAt is when the last check began, and listedAt the last that has listed the markers.
+	// CheckedAt is when the last check began. listedAt is when the last check that listed the
+	// markers began.
 	CheckedAt, listedAt time.Time
 }
 
-// OpenChecked is open for the work that changes the folder of the present timeline.
+// OpenChecked opens the backup for work that changes the present folder. Every write to the
+// returned target must pass CheckMayWrite.
 func (g *Gate) OpenChecked(b catalog.Backup) (*local.Target, error) {
 	t, err := g.Open(b)
 	if err != nil {
@@ -54,7 +56,7 @@ func (g *Gate) OpenChecked(b catalog.Backup) (*local.Target, error) {
 	return t.WithCheck(g.CheckMayWrite), nil
 }
 
-// CheckMayWrite fails if this node was given up, or another cluster may be writing to t's folder.
+// CheckMayWrite fails if this node is gone, or if another cluster may be writing to t's folder.
 func (g *Gate) CheckMayWrite(ctx context.Context, t *local.Target) error {
 	if err := g.checkStillMember(ctx, t); err != nil {
 		return err
@@ -65,10 +67,10 @@ func (g *Gate) CheckMayWrite(ctx context.Context, t *local.Target) error {
 // checkStillMember fails if the cluster was recovered without this node, or if that cannot be ruled
 // out.
 //
-// The survivors of a recovery refuse the nodes that were given up. So while all members answer,
-// there has been no recovery, and the bucket need not be asked. That holds only for the members at
-// the last listing, because nodes that were given up may since have removed the survivors. Nor
-// does it hold if the survivor is a clone of a member's disk, so the bucket is asked now and then.
+// The survivors of a recovery refuse the gone nodes. So while all members answer, there was no
+// recovery, and the bucket need not be asked. That holds only for the members at the last listing,
+// because gone nodes may since have removed the survivors. Nor does it hold if the survivor is a
+// clone of a member's disk, so the bucket is still asked now and then.
 func (g *Gate) checkStillMember(ctx context.Context, t *local.Target) error {
 	select {
 	case g.Turn <- struct{}{}:
@@ -118,9 +120,9 @@ func (g *Gate) allAnswer(ctx context.Context, nodes []wire.NodeID) bool {
 	return len(local.ClockService.Gather(ctx, g.Host, nodes, local.ClockReading{})) == len(nodes)
 }
 
-// RunWork opens the bucket and calls do. The context of do ends if the backup's settings change.
-// Its error, or a panic, is recorded under the name work for the node's status, unless the node is
-// closing or the settings have changed meanwhile.
+// RunWork opens the bucket and calls do, with a context that ends if the backup's settings change.
+// It records the error or panic of do under the name work, for the node's status, unless the node
+// is closing or the settings changed meanwhile.
 func (g *Gate) RunWork(work string, settings catalog.Backup, do func(context.Context, *local.Target) error) error {
 	t, err := g.OpenChecked(settings)
 	if err == nil {
@@ -135,9 +137,9 @@ func (g *Gate) RunWork(work string, settings catalog.Backup, do func(context.Con
 	return err
 }
 
-// CheckNotShutOut fails if the folder has a marker which says that the node self is gone (see
+// CheckNotShutOut fails if the folder contains a marker that declares the node self gone (see
 // gonenodes.go), or any marker of a recovery that view does not know. The node is then one of the
-// lost nodes, and reaches no survivor. It must not ship into the survivors' folder. Nor must it
+// lost nodes, and reaches no survivor. It must not upload to the survivors' folder. Nor must it
 // begin a new timeline, because a restore would take that timeline for the latest.
 func CheckNotShutOut(ctx context.Context, t *local.Target, view *catalog.View, self wire.NodeID) error {
 	for o, err := range t.Bucket.List(ctx, records.RecoveriesFolder(t.TimelineID)) {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -16,43 +15,47 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// This file is what the survivors of a recovery do about the nodes that it has given up, the gone
-// nodes (DESIGN.md#markers-and-the-floor). Those may still run, take writes, and reach the bucket.
+// Gone nodes may still run, take writes, and reach the bucket. The survivors of a recovery protect
+// the folder from them in two steps (DESIGN.md#markers-and-the-floor):
 //
-//  1. Before the survivors compare the backup or ship anything, they store a marker for each gone
-//     node. A node that finds its marker changes nothing any more (see shutout.go).
-//  2. A node may have an upload under way. So the marker has the time of the node's last pack, and
-//     the survivors look for later ones. If they find one, the folder has a fork, and the cluster
-//     begins another timeline.
+//  1. Before they compare the backup or upload anything, they store a marker for each gone node. A
+//     node that finds its marker stops changing the folder (see gate.go).
+//  2. An upload may already be under way. So the marker records the time of the node's last pack,
+//     and the survivors look for later ones. Such a pack is a fork, and the cluster begins a new
+//     timeline.
 
 const (
-	// recentPacksAge is how far back the packs of gone nodes are looked for. It is longer than a
-	// pack waits to be sorted, and spares a versioned bucket most of its delete markers.
+	// recentPacksAge is how far back the search for packs of gone nodes reaches. It is longer than
+	// a pack waits to be sorted, and short enough to skip most delete markers of a versioned
+	// bucket.
 	recentPacksAge = 2 * local.SortInterval
-	// A survivor looks for uploads of gone nodes every shipInterval at first. The pause grows
-	// to 1/goneWatchShare of the time since it has read their markers, up to markerCheckInterval.
+	// GoneWatchShare sets the pause between two searches for uploads of gone nodes. At first a
+	// survivor searches in every round. The pause then grows to 1/GoneWatchShare of the time since
+	// it read the markers, up to local.MarkerCheckInterval.
 	GoneWatchShare = 100
 )
 
-// ErrGoneNodeWrites ends a sorting, which would hide where the packs came from.
+// ErrGoneNodeWrites aborts a sorting, which would hide which node uploaded the packs.
 var ErrGoneNodeWrites = errors.New("a node that was given up still uploads")
 
-// GoneNodes is what a node knows of the markers in the present folder.
+// GoneNodes stores the markers of gone nodes in the present folder, and watches for their uploads.
 type GoneNodes struct {
 	*local.Node
 	forks *ForkDetector
 
+	// Marked holds the markers that were last read or stored, or nil.
 	Marked atomic.Pointer[goneMarkers]
-	// These are the times of the last searches for uploads. The rounds own the first, and
-	// runMaintenance the second.
+	// These are the times of the last searches for uploads. The upload rounds own the first, and
+	// the maintenance loop owns the second.
 	packsSearchedAt, catalogsSearchedAt time.Time
 }
 
-// goneMarkers says that the folder at location has a marker for each of nodes. It never changes.
+// goneMarkers records that the folder at location contains a marker for each of nodes. It does not
+// change once it is published.
 type goneMarkers struct {
 	location local.BackupLocation
 	nodes    []wire.NodeID
-	// lastPack has the records.GoneMarker.LastPack of each node.
+	// lastPack holds the records.GoneMarker.LastPack of each node.
 	lastPack map[wire.NodeID]int64
 	ReadAt   time.Time
 }
@@ -86,27 +89,27 @@ func (g *GoneNodes) markGone(ctx context.Context, t *local.Target) (*goneMarkers
 	return markers, nil
 }
 
-// read fills in g.lastPack from the stored markers. Several survivors may have stored one for the
-// same node, and then the earliest counts.
-func (g *goneMarkers) read(ctx context.Context, t *local.Target) error {
+// read fills lastPack from the stored markers. Several survivors may have stored one for the same
+// node, and then the earliest counts.
+func (gm *goneMarkers) read(ctx context.Context, t *local.Target) error {
 	for o, err := range t.Bucket.List(ctx, records.RecoveriesFolder(t.TimelineID)) {
 		if err != nil {
 			return err
 		}
 		m, ok := records.ParseGoneMarker(o.Key)
-		if !ok || !slices.Contains(g.nodes, m.Node) {
+		if !ok || !slices.Contains(gm.nodes, m.Node) {
 			continue
 		}
-		if other, twice := g.lastPack[m.Node]; !twice || m.LastPack < other {
-			g.lastPack[m.Node] = m.LastPack
+		if other, twice := gm.lastPack[m.Node]; !twice || m.LastPack < other {
+			gm.lastPack[m.Node] = m.LastPack
 		}
 	}
 	return nil
 }
 
-// storeMissing stores a marker for each node that g.lastPack lacks, and adds it there.
-func (g *goneMarkers) storeMissing(ctx context.Context, t *local.Target) error {
-	if len(g.lastPack) == len(g.nodes) {
+// storeMissing stores a marker for each node that is missing from lastPack, and adds it there.
+func (gm *goneMarkers) storeMissing(ctx context.Context, t *local.Target) error {
+	if len(gm.lastPack) == len(gm.nodes) {
 		return nil
 	}
 	since := time.Now().Add(-recentPacksAge).UnixMilli()
@@ -115,8 +118,8 @@ func (g *goneMarkers) storeMissing(ctx context.Context, t *local.Target) error {
 		return err
 	}
 
-	for _, node := range g.nodes {
-		if _, stored := g.lastPack[node]; stored {
+	for _, node := range gm.nodes {
+		if _, stored := gm.lastPack[node]; stored {
 			continue
 		}
 		m := records.GoneMarker{Node: node, LastPack: since}
@@ -125,17 +128,17 @@ func (g *goneMarkers) storeMissing(ctx context.Context, t *local.Target) error {
 				m.LastPack = max(m.LastPack, createdAt)
 			}
 		}
-		err := t.Bucket.Put(ctx, m.Key(t.TimelineID), strings.NewReader(contents.FormatTime(time.Now().UnixMilli())))
+		err := t.Bucket.Put(ctx, m.Key(t.TimelineID), local.MarkerContent())
 		if err != nil {
 			return err
 		}
-		g.lastPack[node] = m.LastPack
+		gm.lastPack[node] = m.LastPack
 	}
 	return nil
 }
 
-// CheckPacksOfGone records a fork, and returns errGoneNodeWrites, if a gone node has uploaded one
-// of the packs after it got its marker.
+// CheckPacksOfGone records a fork, and returns ErrGoneNodeWrites, if a gone node uploaded one of
+// the packs after it got its marker.
 func (g *GoneNodes) CheckPacksOfGone(ctx context.Context, t *local.Target, packs []bucket.Object) error {
 	markers, err := g.markGone(ctx, t)
 	if err != nil {
@@ -145,7 +148,7 @@ func (g *GoneNodes) CheckPacksOfGone(ctx context.Context, t *local.Target, packs
 		createdAt, _ := records.PackTime(o.Key)
 		node := records.PackNode(o.Key)
 		if last, gone := markers.lastPack[node]; gone && createdAt > last {
-			g.forks.NoteFork(t.Settings, fmt.Sprintf("node %d has uploaded changes after it was given up", node))
+			g.forks.NoteFork(t.Settings, fmt.Sprintf("node %d uploaded changes after it was given up", node))
 			return ErrGoneNodeWrites
 		}
 	}
@@ -153,33 +156,34 @@ func (g *GoneNodes) CheckPacksOfGone(ctx context.Context, t *local.Target, packs
 }
 
 // isSearchDue reports whether to look for uploads of gone nodes again. last is the time of the
-// previous search, and is updated if so.
-func (g *goneMarkers) isSearchDue(last *time.Time) bool {
-	pause := min(time.Since(g.ReadAt)/GoneWatchShare, local.MarkerCheckInterval)
-	if len(g.nodes) == 0 || time.Since(*last) < pause {
+// previous search. If a search is due, last is set to the present.
+func (gm *goneMarkers) isSearchDue(last *time.Time) bool {
+	pause := min(time.Since(gm.ReadAt)/GoneWatchShare, local.MarkerCheckInterval)
+	if len(gm.nodes) == 0 || time.Since(*last) < pause {
 		return false
 	}
 	*last = time.Now()
 	return true
 }
 
-// AreMarked reports whether this node has read or stored the markers of any folder.
+// AreMarked reports whether this node read or stored the markers of any folder.
 func (g *GoneNodes) AreMarked() bool { return g.Marked.Load() != nil }
 
-// IsCatalogSearchDue reports whether to look for catalogs of gone nodes again, and if so, notes the
-// time of that search. It requires areMarked.
+// IsCatalogSearchDue reports whether to look for catalogs of gone nodes again, and if so, records
+// the time of that search. AreMarked must be true.
 func (g *GoneNodes) IsCatalogSearchDue() bool {
 	return g.Marked.Load().isSearchDue(&g.catalogsSearchedAt)
 }
 
-// ShutOutGone begins each round. It marks the gone nodes, and looks for their later packs if that
-// is due, so that the round ships nothing to a folder that they have spoilt.
+// ShutOutGone runs at the start of each upload round. It marks the gone nodes, and looks for their
+// later packs if that is due, so that the round uploads nothing to a folder that they wrote to.
 func (g *GoneNodes) ShutOutGone(ctx context.Context, t *local.Target) error {
 	markers, err := g.markGone(ctx, t)
 	if err != nil || !markers.isSearchDue(&g.packsSearchedAt) {
 		return err
 	}
-	// A search that fails must not stop the backup. The next sorting repeats it, and reports that.
+	// A failed search must not stop the backup. The next sorting repeats it, and reports the
+	// failure.
 	ctx, cancel := context.WithTimeout(ctx, ReachTimeout)
 	defer cancel()
 	packs, _ := contents.ListPacksFrom(ctx, t.Bucket, t.TimelineID, time.Now().Add(-recentPacksAge).UnixMilli())

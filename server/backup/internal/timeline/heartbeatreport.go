@@ -17,22 +17,22 @@ import (
 	"flotilla/server/backup/internal/local"
 )
 
-// A heartbeat that stands still lets a clone in, while the uploads may go on as if all were well.
-// This file reports that.
+// If the heartbeat cannot be stored, a clone can take over the folder, although the uploads may
+// continue as if all were well. So the node reports that failure separately.
 
 var errBeatStalls = errors.New("the bucket does not answer in time")
 
-// silence measures for how long the node that must beat has stored no beat.
+// silence measures how long the node that must send the heartbeat has been unable to store a beat.
 type silence struct {
 	mu sync.Mutex
-	// since is when the node has stored its last beat, or has begun to try. It is zero while it is
-	// not this node's turn to beat.
+	// since is when the node stored its last beat, or began to try. It is zero while it is not this
+	// node's turn to beat.
 	since time.Time
 	// cause is the last failure since then, or nil.
 	cause error
 }
 
-// begin starts the measurement, unless it runs.
+// begin starts the measurement, unless it is already running.
 func (s *silence) begin() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -57,8 +57,9 @@ func (s *silence) record(err error) {
 	}
 }
 
-// HeartbeatFailure returns why this node has stored no beat for the lapse, or nil if it has, or
-// need not. It goes by the time, so that it also notices a request that hangs.
+// HeartbeatFailure returns why this node stored no beat during the last contents.HeartbeatLapse. It
+// returns nil if the node stored one, or need not. It judges by the time, so that it also notices a
+// request that hangs.
 func (h *Heartbeats) HeartbeatFailure() error {
 	if !h.Leads(wire.MetadataGroup) {
 		return nil
@@ -72,6 +73,7 @@ func (h *Heartbeats) HeartbeatFailure() error {
 	return cmp.Or(quiet.cause, errBeatStalls)
 }
 
+// HeartbeatFindings returns the warning for status while the heartbeat cannot be stored.
 func (h *Heartbeats) HeartbeatFindings() []protocol.Finding {
 	err := h.HeartbeatFailure()
 	if err == nil {
@@ -93,7 +95,7 @@ func (h *Heartbeats) heartbeatNeeds() string {
 	return rights + ", and if the bucket limits the versions of an object, run `" + level.FinalizeCommand + "`"
 }
 
-// logFailure logs when the failure of the heartbeat begins and ends.
+// logFailure logs when a failure of the heartbeat begins and when it ends.
 func (h *heartbeatSender) logFailure() {
 	err := h.heartbeats.HeartbeatFailure()
 	switch {

@@ -16,19 +16,17 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// This file reads the heartbeat (see heartbeat.go) for a node, and refuses its changes of a folder
-// in which another cluster may run. Package heartbeat has the rules.
-
-// These errors refuse a change of the folder, as errHeartbeatPending does.
+// These errors refuse a change of the folder. Unlike local.ErrHeartbeatPending, they count as
+// failures.
 var (
-	errCutOff = errors.New("the backup has had the heartbeat of nodes that this one does not reach, " +
+	errCutOff = errors.New("the backup showed the heartbeat of nodes that this one does not reach, " +
 		"so it uploads nothing until it reaches them, or the cluster is recovered")
-	errOtherCluster = errors.New("the backup has had the heartbeat of another running cluster, " +
+	errOtherCluster = errors.New("the backup showed the heartbeat of another running cluster, " +
 		"such as a clone or the original of this one, so nothing is uploaded: " +
 		"if this cluster is to keep that location, stop the other, and repeat `flotilla backup configure`")
 )
 
-// RefusalOf returns why a node that knows w must not change the folder, or nil.
+// RefusalOf returns why a node whose watch is in the state w must not change the folder, or nil.
 func RefusalOf(w heartbeat.Watch) error {
 	switch {
 	case w.Exclusion() == heartbeat.ByCluster:
@@ -41,24 +39,27 @@ func RefusalOf(w heartbeat.Watch) error {
 	return nil
 }
 
-// Heartbeats is what a node knows of the heartbeats at all locations that it has looked at.
+// Heartbeats reads the heartbeats of the locations that this node uses, and refuses changes to a
+// folder in which another cluster may run. Package heartbeat defines the rules, and heartbeatSender
+// sends the beats.
 type Heartbeats struct {
 	*local.Node
 	forks *ForkDetector
 
-	// Mu guards own and watches, and each sighting there.
+	// Mu guards Own, watches, and the sighting in each watch.
 	Mu sync.Mutex
-	// Own has the last tokens of this cluster. They hold at any place, since a folder may have
-	// several names. earlier has those that tokensFile had at the node's start.
+	// Own holds the last tokens of this cluster. They are valid at any location, since one folder
+	// may be reachable under several names. earlier holds the tokens that tokensFile listed at the
+	// node's start.
 	Own, earlier []string
 	// watches is keyed by heartbeatName.
 	watches map[string]*heartbeatWatch
 
-	// epoch is when the clock of the watches has started.
+	// epoch is the zero of the watches' clock.
 	epoch time.Time
 	// fileTurn is held while tokensFile is written.
 	fileTurn chan struct{}
-	// wasTold says that a peer is about to store a beat, so that a look is due.
+	// wasTold is set when a peer is about to store a beat, so that a look is due.
 	wasTold atomic.Bool
 	// inFile is the content of excludedFile. runHeartbeat owns it.
 	inFile []string
@@ -66,6 +67,7 @@ type Heartbeats struct {
 	silence silence
 }
 
+// heartbeatWatch holds the latest sighting of one heartbeat.
 type heartbeatWatch struct {
 	// Turn is held during a look, so that the sightings are in order. It is a channel so that a
 	// caller can give up.
@@ -73,7 +75,7 @@ type heartbeatWatch struct {
 	seen contents.Sighting
 }
 
-// loadHeartbeats prepares s.heartbeats with what earlier processes have noted.
+// loadHeartbeats initializes h with the tokens and exclusions that earlier processes recorded.
 func (h *Heartbeats) loadHeartbeats() {
 	h.epoch, h.fileTurn = time.Now(), make(chan struct{}, 1)
 	h.watches = map[string]*heartbeatWatch{}
@@ -83,14 +85,15 @@ func (h *Heartbeats) loadHeartbeats() {
 	}
 }
 
-// HeartbeatNameOf identifies the heartbeat of t's folder among those of all locations.
+// HeartbeatNameOf identifies the heartbeat of t's folder across all locations.
 func HeartbeatNameOf(t *local.Target) string { return heartbeatName(t.Cluster, t.Settings) }
 
 func heartbeatName(cluster wire.ClusterID, settings catalog.Backup) string {
 	return records.HeartbeatKey(cluster, 0) + " at " + local.BackupLocationOf(settings).Location
 }
 
-// exclusions returns the sorted names of the heartbeats that keep this node out for good.
+// exclusions returns the sorted names of the heartbeats that exclude this node until an operator
+// ends that.
 func (h *Heartbeats) exclusions() (names []string) {
 	h.Mu.Lock()
 	defer h.Mu.Unlock()
@@ -103,6 +106,7 @@ func (h *Heartbeats) exclusions() (names []string) {
 	return names
 }
 
+// Watch returns the watch of the heartbeat with that name, and creates it on first use.
 func (h *Heartbeats) Watch(name string) *heartbeatWatch {
 	h.Mu.Lock()
 	defer h.Mu.Unlock()
@@ -121,13 +125,15 @@ func (h *Heartbeats) Update(name string, change func(*contents.Sighting)) conten
 	return w.seen
 }
 
-// LastSighting makes no request.
+// LastSighting returns what the node knows of the heartbeat of t's folder, without a request to the
+// bucket.
 func (h *Heartbeats) LastSighting(t *local.Target) contents.Sighting {
 	return h.Update(HeartbeatNameOf(t), func(*contents.Sighting) {})
 }
 
 // CheckHeartbeat fails if the heartbeat does not let this node change t's folder, or cannot be
-// read. runHeartbeat keeps the sighting of the present folder fresh, so it seldom makes a request.
+// read. It seldom makes a request, because runHeartbeat keeps the sighting of the present folder
+// fresh.
 func (h *Heartbeats) CheckHeartbeat(ctx context.Context, t *local.Target) (err error) {
 	seen := h.LastSighting(t)
 	if !seen.WasRead || h.isLookDue(seen, contents.HeartbeatInterval+2*contents.HeartbeatPoll) {
@@ -139,8 +145,8 @@ func (h *Heartbeats) CheckHeartbeat(ctx context.Context, t *local.Target) (err e
 	return RefusalOf(seen.Watch)
 }
 
-// isLookDue reports whether seen is older than maxAge, or than heartbeatPoll if the node's refusal
-// may end at any moment.
+// isLookDue reports whether seen is older than maxAge. If the node's refusal may end at any moment,
+// a look is due sooner.
 func (h *Heartbeats) isLookDue(seen contents.Sighting, maxAge time.Duration) bool {
 	if seen.Exclusion() == heartbeat.AsCutOff && h.CatalogHasLeader() {
 		return true
@@ -173,10 +179,10 @@ func (h *Heartbeats) lookAtHeartbeat(ctx context.Context, t *local.Target) (cont
 	look := contents.LookOf(beat, h.epoch, began)
 	look.Origin, look.HasLeader = h.identify(ctx, beat.Token, last.Watch)
 	if ctx.Err() != nil {
-		return contents.Sighting{}, ctx.Err() // The peers have had no time to answer.
+		return contents.Sighting{}, ctx.Err() // The peers got no time to answer.
 	}
 	if look.Origin == heartbeat.Own {
-		// However many later beats fail, the nodes must still know the one that the bucket has.
+		// However many later beats fail, the nodes must still recognize the one in the bucket.
 		h.Remember(beat.Token)
 	}
 	mayBeOthers := beat.Token != "" && look.Origin != heartbeat.Own
@@ -188,8 +194,12 @@ func (h *Heartbeats) lookAtHeartbeat(ctx context.Context, t *local.Target) (cont
 	}), nil
 }
 
-// identify returns the fields Origin and HasLeader of a look that has found token.
-func (h *Heartbeats) identify(ctx context.Context, token string, w heartbeat.Watch) (_ heartbeat.Origin, hasLeader bool) {
+// identify returns the fields Origin and HasLeader for a look that found token.
+func (h *Heartbeats) identify(
+	ctx context.Context,
+	token string,
+	w heartbeat.Watch,
+) (_ heartbeat.Origin, hasLeader bool) {
 	if token == "" {
 		return heartbeat.Unknown, w.Exclusion() == heartbeat.AsCutOff && h.ConfirmCatalog(ctx)
 	}
@@ -197,11 +207,14 @@ func (h *Heartbeats) identify(ctx context.Context, token string, w heartbeat.Wat
 	if wasOwn || h.originOf(token) == heartbeat.Own {
 		return heartbeat.Own, false
 	}
-	// In this order, a node that has just returned to its cluster reaches the peers that know.
+	// Confirm the catalog first, so that a node that just returned to its cluster reaches the peers
+	// that know the token.
 	hasLeader = h.ConfirmCatalog(ctx)
 	return h.askOrigin(ctx, token), hasLeader
 }
 
+// HeartbeatKeysOf gives access to the heartbeat of t's folder. It bypasses the check of t's writes,
+// which itself depends on the heartbeat.
 func HeartbeatKeysOf(t *local.Target) contents.HeartbeatKeys {
 	return contents.HeartbeatKeys{Bucket: local.WithoutCheck(t.Bucket), Cluster: t.Cluster, Location: t.Settings.To}
 }

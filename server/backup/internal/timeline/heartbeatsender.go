@@ -24,21 +24,20 @@ import (
 
 // Nothing on a disk tells a clone from its original. So a running cluster shows in the bucket that
 // it is alive (DESIGN.md#the-heartbeat): the leader of group 0 keeps replacing a small object, the
-// heartbeat. Each version of that object is a beat, and has a random token. This file sends the
-// beats, and heartbeatwatch.go decides from them whether a node may change the folder.
+// heartbeat. Each version of that object is a beat, and carries a random token.
 //
-// The leader tells its peers each token before it stores it. So its successor knows the last beat
-// for its own cluster's, and goes on at once. A leader that shuts down marks its last beat, because
-// no peer may be left to remember it.
+// The leader tells its peers each token before it stores the beat. So the next leader recognizes
+// the last beat as its own cluster's, and continues without waiting. A leader that shuts down marks
+// its last beat as stopped, because no peer may be left to remember it.
 
 const (
-	// heartbeatRetry is the time after which a beat that has failed is followed by the next.
+	// heartbeatRetry is the pause between a failed beat and the next.
 	heartbeatRetry = contents.HeartbeatInterval / 2
-	// maxBeatsUnderWay is more than the beats that are sent during one putTimeout. It bounds those
-	// that hang on a directory for good.
+	// maxBeatsUnderWay exceeds the number of beats in one local.PutTimeout. It bounds the uploads
+	// that hang forever on a directory.
 	maxBeatsUnderWay = 8
-	// excludedFile lists the heartbeatName of each folder from which another cluster keeps this
-	// node out. Without it, a clone that restarts would take over from a dead original.
+	// excludedFile lists the heartbeatName of each folder from which another cluster excludes this
+	// node. Without it, a clone that restarts would take over from a dead original.
 	excludedFile = "backup-excluded"
 )
 
@@ -48,24 +47,26 @@ type heartbeatSender struct {
 	gate       *Gate
 	heartbeats *Heartbeats
 
-	// target has the present settings, and its bucket checks nothing. It is nil without a backup.
+	// target is opened with the present settings, and does not check its writes. It is nil without
+	// a backup.
 	target *local.Target
 	// triedAt is when this node last tried to send a beat.
 	triedAt time.Time
-	// uploads store the beats, so that one which stalls does not hold up the next. mirrors do the
-	// same under generation 0. Both use the context uploading, which endUploads cancels.
+	// uploads store the beats, so that a stalled one does not delay the next. mirrors do the same
+	// under generation 0. Both use the context uploading, which endUploads cancels.
 	uploads, mirrors errgroup.Group
 	uploading        context.Context
 	endUploads       context.CancelFunc
-	// isFailing and isMirrorFailing say that the log has reported a failure, and not yet its end.
+	// isFailing and isMirrorFailing are true from the log line about a failure until the failure
+	// ends.
 	isFailing       bool
 	isMirrorFailing atomic.Bool
-	// hasSwept says that the keys which the heartbeat has left at target were deleted once.
+	// hasSwept is true once the heartbeat's old keys at target were deleted.
 	hasSwept atomic.Bool
 }
 
 // runHeartbeat watches the heartbeat of the backup's folder, and sends it while this node leads
-// group 0. It is no part of the rounds, where a slow upload would hold it up.
+// group 0. It runs apart from the upload rounds, where a slow upload would delay it.
 func runHeartbeat(gate *Gate) {
 	h := &heartbeatSender{Node: gate.Node, gate: gate, heartbeats: gate.heartbeats, endUploads: func() {}}
 	h.uploads.SetLimit(maxBeatsUnderWay)
@@ -93,7 +94,7 @@ func runHeartbeat(gate *Gate) {
 	}
 }
 
-// follow makes h.target that of the settings, and reports whether there is one.
+// follow opens the target for settings unless it is open already, and reports whether there is one.
 func (h *heartbeatSender) follow(settings catalog.Backup) bool {
 	if h.target != nil && h.target.Settings.Equal(settings) {
 		return true
@@ -113,8 +114,8 @@ func (h *heartbeatSender) follow(settings catalog.Backup) bool {
 	return h.target != nil
 }
 
-// lookAndBeat reads the heartbeat and sends the next beat, each if it is due. A beat that fails is
-// only reported: the uploads must go on, and a full bucket must not stop the retention.
+// lookAndBeat reads the heartbeat and sends the next beat, each if it is due. A failed beat is only
+// reported: the uploads must continue, and a full bucket must not stop the retention.
 func (h *heartbeatSender) lookAndBeat() {
 	wasTold := h.heartbeats.wasTold.Swap(false)
 	last := h.heartbeats.LastSighting(h.target)
@@ -130,7 +131,8 @@ func (h *heartbeatSender) lookAndBeat() {
 		interval = heartbeatRetry
 	}
 	isBeatDue := leads && time.Since(h.triedAt) >= interval
-	isLookDue := wasTold || h.heartbeats.isLookDue(last, contents.HeartbeatInterval) || (isBeatDue && RefusalOf(last.Watch) == nil)
+	isStale := h.heartbeats.isLookDue(last, contents.HeartbeatInterval)
+	isLookDue := wasTold || isStale || (isBeatDue && RefusalOf(last.Watch) == nil)
 	if !isLookDue {
 		return
 	}
@@ -191,7 +193,7 @@ func (h *heartbeatSender) upload(group *errgroup.Group, put func(context.Context
 	})
 }
 
-// announceBeat makes the beat that follows read, and tells the nodes of it.
+// announceBeat creates the beat that follows read, and tells the nodes its token.
 func (h *Heartbeats) announceBeat(ctx context.Context, t *local.Target, read contents.StoredBeat) contents.StoredBeat {
 	beat := h.LastSighting(t).Sent.NextAfter(read, h.Host.View().Level())
 	beat.Token, beat.Node, beat.Timeline = rand.Text(), h.Host.NodeID(), t.TimelineID.String()
@@ -200,7 +202,7 @@ func (h *Heartbeats) announceBeat(ctx context.Context, t *local.Target, read con
 	return beat
 }
 
-// storeBeat uploads a beat of announceBeat.
+// storeBeat uploads a beat that announceBeat returned.
 func (h *Heartbeats) storeBeat(ctx context.Context, t *local.Target, beat contents.StoredBeat) error {
 	err := HeartbeatKeysOf(t).Put(ctx, beat)
 	h.Update(HeartbeatNameOf(t), func(seen *contents.Sighting) {
@@ -211,8 +213,8 @@ func (h *Heartbeats) storeBeat(ctx context.Context, t *local.Target, beat conten
 	return err
 }
 
-// storeMirror stores beat under generation 0 too. A failure is no finding, because that key may be
-// full for good, and only older programs depend on it.
+// storeMirror stores beat under generation 0 too. A failure raises no finding, because that key may
+// have reached the bucket's limit of versions, and only older programs depend on it.
 func (h *heartbeatSender) storeMirror(ctx context.Context, t *local.Target, beat contents.StoredBeat) {
 	err := HeartbeatKeysOf(t).Put(ctx, beat.Mirror())
 	if errors.Is(ctx.Err(), context.Canceled) {
@@ -224,8 +226,8 @@ func (h *heartbeatSender) storeMirror(ctx context.Context, t *local.Target, beat
 	}
 }
 
-// sweep deletes the keys that the heartbeat has left. It fails only if they hide the beat stored.
-// Any others can wait for the next sweep.
+// sweep deletes the keys that the heartbeat no longer uses. It fails only if the remaining keys
+// hide the beat stored. Any others can wait for the next sweep.
 func (h *heartbeatSender) sweep(ctx context.Context, t *local.Target, read, stored contents.StoredBeat) error {
 	var after uint64
 	if h.hasSwept.Load() && stored.Generation > contents.SweptGenerations {
@@ -242,7 +244,8 @@ func (h *heartbeatSender) sweep(ctx context.Context, t *local.Target, read, stor
 	return nil
 }
 
-// markStopped lets the next process go on without waiting, if the last beat is this node's.
+// markStopped marks the last beat as stopped if this node sent it, so that the next process can
+// continue without waiting.
 func (h *heartbeatSender) markStopped() {
 	if h.target == nil {
 		return
@@ -262,8 +265,8 @@ func (h *heartbeatSender) markStopped() {
 	}
 }
 
-// reportExclusion makes the status say why the node stays out, until its next upload. If the other
-// cluster was recovered without this node, that is the more useful reason.
+// reportExclusion makes the status explain the exclusion, until the node's next upload. If the
+// other cluster was recovered without this node, it gives that as the more useful reason.
 func (h *heartbeatSender) reportExclusion(ctx context.Context, seen contents.Sighting) {
 	why := h.gate.checkStillMember(ctx, h.target)
 	if !errors.Is(why, ErrShutOut) {

@@ -17,13 +17,13 @@ import (
 	"flotilla/server/backup/internal/local"
 )
 
-// This file tells where a beat comes from. The sender tells all nodes each token before it stores
-// the beat. A token in the memory of a running node is the cluster's own, since a copy of the disks
-// lacks that memory.
+// A beat's token shows where the beat comes from. The sender tells all nodes each token before it
+// stores the beat. A token in the memory of a running node is the cluster's own, since a copy of
+// the disks does not include that memory.
 //
-// The nodes also write the tokens to their disks. Such a token permits nothing, because a clone has
-// it too. But after a restart it shows that a beat was sent before, however late the bucket stores
-// it. So no number of stalled uploads makes a cluster take itself for a clone.
+// The nodes also write the tokens to their disks. Such a token permits nothing, because a clone
+// knows it too. But after a restart it shows that a beat was sent earlier, however late the bucket
+// stores it. So no number of stalled uploads makes a cluster take itself for a clone.
 
 const (
 	// maxTokens is how many tokens a node remembers. They cover a quarter of an hour.
@@ -39,7 +39,7 @@ var (
 	askBeatService = peerrpc.NewService(
 		"backup.knows-beat", peerrpc.Record[ownBeat](&local.Codec), peerrpc.Record[beatKnown](&local.Codec),
 	)
-	// askEarlierBeatService asks a node whether an earlier process was.
+	// askEarlierBeatService asks a node whether one of its earlier processes was told of a beat.
 	askEarlierBeatService = peerrpc.NewService(
 		"backup.knew-beat", peerrpc.Record[ownBeat](&local.Codec), peerrpc.Record[beatKnown](&local.Codec),
 	)
@@ -48,8 +48,7 @@ var (
 // ownBeat is the request of the services above.
 type ownBeat struct {
 	Token string `max:"name"`
-	// Admits, unless it is empty, is the heartbeatName of a folder from which the operator has
-	// ended the exclusion.
+	// Admits is empty, or the heartbeatName of a folder whose exclusion the operator ended.
 	Admits string
 }
 
@@ -68,7 +67,7 @@ func (h *Heartbeats) originOf(token string) heartbeat.Origin {
 	return heartbeat.Unknown
 }
 
-// Remember makes token the newest of the cluster's own.
+// Remember records token as the newest of the cluster's own.
 func (h *Heartbeats) Remember(token string) {
 	h.Mu.Lock()
 	defer h.Mu.Unlock()
@@ -90,7 +89,7 @@ func (h *Heartbeats) storeTokens(ctx context.Context) {
 	tokens := lastTokens(slices.Concat(h.earlier, h.Own))
 	h.Mu.Unlock()
 	text, _ := json.Marshal(tokens) // Strings always encode.
-	// The host reports a failing disk. The beat matters more than its record, so it goes ahead.
+	// The host reports a failing disk. The beat matters more than its record, so it is sent anyway.
 	_ = fileutil.WriteAtomic(filepath.Join(h.Dir, tokensFile), text)
 }
 
@@ -106,7 +105,8 @@ func (h *Heartbeats) loadList(file string) (list []string) {
 	return list
 }
 
-// tellBeat tells all nodes in reach, including this one. One that misses it asks the others.
+// tellBeat tells all reachable nodes of a beat, including this one. A node that misses the call
+// asks the others later.
 func (h *Heartbeats) tellBeat(ctx context.Context, beat ownBeat) {
 	h.Remember(beat.Token)
 	ctx, cancel := context.WithTimeout(ctx, local.GossipTimeout)
@@ -132,7 +132,7 @@ func (h *Heartbeats) serveAskEarlierBeat(_ context.Context, _ flotilla.NodeID, b
 	return beatKnown{h.originOf(beat.Token) == heartbeat.Earlier}, nil
 }
 
-// askOrigin returns what the nodes in reach know of a token.
+// askOrigin returns what the reachable nodes know of a token.
 func (h *Heartbeats) askOrigin(ctx context.Context, token string) heartbeat.Origin {
 	isKnown := func(service peerrpc.Service[ownBeat, beatKnown]) bool {
 		ctx, cancel := context.WithTimeout(ctx, local.GossipTimeout)

@@ -13,8 +13,8 @@ import (
 	"flotilla/server/backup/internal/local"
 )
 
-// A round that the heartbeat refuses is simply repeated. An operator's command runs only once, so
-// it waits until the heartbeat has either advanced or lapsed. This file has those waits.
+// An upload round that the heartbeat refuses is simply repeated. An operator's command runs only
+// once, so it waits until the heartbeat either advances or lapses.
 
 // awaitHeartbeat looks at the heartbeat of t's folder until isEnough accepts what the node knows,
 // or another cluster proves to run. isEnough must accept a heartbeat that stands still.
@@ -31,7 +31,8 @@ func (h *Heartbeats) awaitHeartbeat(
 	return seen, runs, err
 }
 
-// awaitFolder is checkHeartbeat for work that is not repeated soon.
+// awaitFolder is like CheckHeartbeat, but waits out local.ErrHeartbeatPending. It is for work that
+// is not repeated soon.
 func (h *Heartbeats) awaitFolder(ctx context.Context, t *local.Target) error {
 	seen, _, err := h.awaitHeartbeat(ctx, t, func(w heartbeat.Watch) bool { return !w.IsWaiting() })
 	if err != nil {
@@ -40,9 +41,9 @@ func (h *Heartbeats) awaitFolder(ctx context.Context, t *local.Target) error {
 	return RefusalOf(seen.Watch)
 }
 
-// LearnWhoseLocation runs before the backup leaves a location. If the heartbeat there may still be
-// that of another cluster, it waits to find out. Nobody watches it afterwards, and a clone would go
-// on to take its original's backup for a former one of its own. No failure holds up the move.
+// LearnWhoseLocation runs before the backup leaves a location. If the heartbeat there may belong to
+// another cluster, it waits to find out. Nobody watches that heartbeat afterwards, so a clone would
+// take its original's backup for a former one of its own. No failure delays the move.
 func (h *Heartbeats) LearnWhoseLocation(ctx context.Context, location catalog.Backup) {
 	t, err := h.Open(location)
 	if err != nil {
@@ -59,14 +60,14 @@ func (h *Heartbeats) LearnWhoseLocation(ctx context.Context, location catalog.Ba
 	}
 }
 
-// Claim makes the heartbeat of t this cluster's. It fails while another cluster beats there, or if
-// the bucket refuses the beat. Otherwise it ends the exclusion of all nodes.
+// Claim takes over the heartbeat of t for this cluster, and ends the exclusion of all its nodes. It
+// fails while another cluster beats there, or if the bucket refuses the beat.
 func (h *Heartbeats) Claim(ctx context.Context, t *local.Target) error {
 	seen, runs, err := h.awaitHeartbeat(ctx, t, heartbeat.Watch.IsFree)
 	if err != nil {
 		return err
 	} else if runs {
-		return fmt.Errorf("%s has the heartbeat of another running cluster, "+
+		return fmt.Errorf("%s shows the heartbeat of another running cluster, "+
 			"such as a clone or the original of this one: choose another location, or stop that cluster", t.Settings.To)
 	}
 
@@ -78,9 +79,13 @@ func (h *Heartbeats) Claim(ctx context.Context, t *local.Target) error {
 	return nil
 }
 
-// tryBeat stores the beat that follows read, and waits for the result. It tries a second time,
-// which leaves a key that is full.
-func (h *Heartbeats) tryBeat(ctx context.Context, t *local.Target, read contents.StoredBeat) (beat contents.StoredBeat, err error) {
+// tryBeat stores the beat that follows read, and waits for the result. After a failure it tries
+// once more, which moves on from a key that reached the bucket's limit of versions.
+func (h *Heartbeats) tryBeat(
+	ctx context.Context,
+	t *local.Target,
+	read contents.StoredBeat,
+) (beat contents.StoredBeat, err error) {
 	// A running node follows the heartbeat without a listing, but needs one at its next start.
 	if _, err := HeartbeatKeysOf(t).List(ctx, read.Generation); err != nil {
 		return contents.StoredBeat{}, err
@@ -98,7 +103,8 @@ func (h *Heartbeats) tryBeat(ctx context.Context, t *local.Target, read contents
 	return beat, err
 }
 
-// IsExcluded reports whether another cluster keeps this node out of a location for good.
+// IsExcluded reports whether another cluster excludes this node from a location until an operator
+// ends that.
 func (h *Heartbeats) IsExcluded(location catalog.Backup) bool {
 	return slices.Contains(h.exclusions(), heartbeatName(h.Cluster(), location))
 }

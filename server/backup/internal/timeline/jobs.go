@@ -10,8 +10,8 @@ import (
 	"flotilla/server/backup/internal/progress"
 )
 
-// timelineJobs is the set of jobs that keep a node from mixing two histories in one folder, and
-// that report the writes which the cluster has lost.
+// Jobs are the parts of this package that run at one node. The package comment says how they work
+// together.
 type Jobs struct {
 	Forks         *ForkDetector
 	ForkCheck     *ForkCheck
@@ -30,7 +30,7 @@ type Jobs struct {
 	node *local.Node
 }
 
-// timelineHooks are the calls that these jobs make to those that upload and audit.
+// Hooks are the calls from these jobs to the jobs that upload and audit.
 type Hooks struct {
 	// RequestRound makes the next round of uploads come early. It must not block.
 	RequestRound func()
@@ -40,8 +40,8 @@ type Hooks struct {
 	AfterListing func(context.Context, *local.Target)
 }
 
-// newTimelineJobs must be called before the node takes commands, because the fork detector records
-// where the node's logs end at its start.
+// NewJobs connects the jobs of a node. Call it before the node takes commands, because the
+// ForkDetector records where the node's logs end at its start.
 func NewJobs(n *local.Node, positions *progress.Positions, hooks Hooks) Jobs {
 	j := Jobs{node: n}
 	j.Forks = &ForkDetector{Node: n, positions: positions, requestRound: hooks.RequestRound}

@@ -16,65 +16,60 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// A timeline is one history of a cluster, with a folder of its own in the bucket. When group 0 is
-// recovered from a lost quorum, its latest changes may be lost. The backup then begins a new
+// A recovery of group 0 may lose the catalog's latest changes. The backup then begins a new
 // timeline, and leaves the old one behind (DESIGN.md#timelines-after-a-recovery).
 //
-// The old timeline may have keyspaces and revocations that the recovered catalog lacks. They are
-// dealt with as follows:
+// The old timeline may contain keyspaces and revocations that are missing from the recovered
+// catalog. They are handled as follows:
 //  1. A review lists those keyspaces, and the timelines whose saved catalog is later than the
 //     recovered one.
-//  2. The coordinator, the node that maintains the backup's folder, makes `flotilla status` warn
-//     about them.
+//  2. The coordinator makes `flotilla status` warn about them.
 //  3. `flotilla cluster recover` brings back or reports what the review lists.
-//  4. That command then "settles" each such timeline, by having a marker object written to its
-//     folder. That ends this part of the warning. For the keyspaces that it has not brought back,
-//     the warning goes on (see missingwrites.go).
+//  4. That command then settles each such timeline, which stores a marker in its folder and ends
+//     this part of the warning. The warning continues for the keyspaces that the command did not
+//     bring back (see missingwrites.go).
 //
 // No later recovery takes anything from the catalog of a settled timeline. So a keyspace that is
 // deleted afterwards stays deleted.
 
 // LeftBehindInterval is how often the coordinator checks whether the timelines that it warns about
-// have been settled.
+// are settled.
 const LeftBehindInterval = 3 * contents.ShipInterval
 
-func (c *Comparison) review() ops.BackupReview {
-	return ops.BackupReview{Keyspaces: c.LostKeyspaces(), LaterCatalogs: c.laterCatalogs()}
-}
-
-// LeftBehind is what the coordinator knows about the timelines that are not settled. review is the
-// latest review, or nil.
+// LeftBehind is what the coordinator knows about the timelines that are not settled.
 type LeftBehind struct {
 	*local.Node
 	gate     *Gate
 	recovery *RecoveryHandler
 
+	// review is the latest review, or nil.
 	review atomic.Pointer[ops.BackupReview]
-	// reviewedFor says for which folder and which recovery the review was made, and checked is the
-	// time of the last look at the bucket. Only runMaintenance uses these two fields.
+	// reviewedFor identifies the folder and the recovery for which the review was made. checked is
+	// the time of the last look at the bucket. Only the maintenance loop uses these two fields.
 	reviewedFor reconciliation
 	checked     time.Time
 }
 
+// Forget discards the review, and so ends this node's warning.
 func (b *LeftBehind) Forget() {
 	b.review.Store(nil)
 	b.reviewedFor = reconciliation{}
 }
 
-// WatchLeftBehind keeps the coordinator's review up to date. Making a review lists the earlier
-// lives, which is expensive. Those lives do not change, so it makes a new review only after another
-// recovery, or when it finds that one of them has been settled.
+// WatchLeftBehind keeps the coordinator's review up to date. A review lists the earlier timelines,
+// which is expensive. They do not change, so it is repeated only after another recovery, or once
+// one of them is settled.
 func (b *LeftBehind) WatchLeftBehind(view *catalog.View, isAuditWanted bool) {
 	previous := b.review.Load()
 	// Nothing is left behind if group 0 was never recovered, or if the backup is in its first
-	// timeline (Life is empty). Without a leader of group 0, the review has to wait.
+	// timeline. Without a leader of group 0, the review must wait.
 	if view.Recovery().Index == 0 || view.Backup().Timeline == "" || !b.CatalogHasLeader() {
 		return
 	}
 
 	current := b.reviewedFor == reconciliationOf(view)
 	if current && len(previous.Timelines()) == 0 {
-		return // The review has found nothing, so nothing can be settled.
+		return // The review found nothing, so nothing can be settled.
 	}
 	// Look at the bucket once per interval, or sooner if an audit was asked for.
 	if time.Since(b.checked) < LeftBehindInterval && !isAuditWanted {
@@ -84,7 +79,7 @@ func (b *LeftBehind) WatchLeftBehind(view *catalog.View, isAuditWanted bool) {
 	b.checked = time.Now()
 	b.gate.RunWork(local.WorkLeftBehind, view.Backup(), func(ctx context.Context, t *local.Target) error {
 		if current {
-			// The review holds until one of its timelines has been settled.
+			// The review stays valid until one of its timelines is settled.
 			settled, err := anySettled(ctx, t, previous.Timelines())
 			if err != nil || !settled {
 				return err
@@ -100,7 +95,7 @@ func (b *LeftBehind) WatchLeftBehind(view *catalog.View, isAuditWanted bool) {
 	})
 }
 
-// anySettled reports whether one of the timelines has the marker that Settle writes.
+// anySettled reports whether one of the timelines contains the marker that Settle writes.
 func anySettled(ctx context.Context, t *local.Target, timelines []string) (bool, error) {
 	for _, timeline := range timelines {
 		id, _ := records.ParseID(timeline)
@@ -123,7 +118,7 @@ func (b *LeftBehind) describe(view *catalog.View) (text phrase.Phrase, next phra
 	var names []string
 	var parts []phrase.Phrase
 	for _, k := range review.Keyspaces {
-		// Skip a keyspace that has been brought back or created again since the review.
+		// Skip a keyspace that was brought back or created again since the review.
 		if owner, _ := view.Keyspace(k.Name); recovery.GotNameAfter(view, k.Group, owner) {
 			names = append(names, k.Name)
 		}

@@ -13,15 +13,18 @@ import (
 	"flotilla/server/backup/internal/local"
 )
 
-// lossSearch finds the writes in earlier timelines that the cluster has lost. It keeps no results.
+// lossSearch finds the writes in earlier timelines that the cluster lost. It keeps no results.
 type lossSearch struct {
 	*local.Node
 	registry *Registry
 }
 
-// loadMissingWrites returns the record that the present timeline has stored, and that record with
-// the entries of each earlier timeline that it does not cover yet.
-func (s *lossSearch) loadMissingWrites(ctx context.Context, t *local.Target) (stored, next missingWritesRecord, _ error) {
+// loadMissingWrites returns the record that is stored in the present timeline. next is that record
+// plus the entries of each earlier timeline that it does not cover yet.
+func (s *lossSearch) loadMissingWrites(
+	ctx context.Context,
+	t *local.Target,
+) (stored, next missingWritesRecord, _ error) {
 	found, err := contents.FindTimelines(ctx, t.Bucket)
 	if err != nil {
 		return stored, next, err
@@ -34,13 +37,15 @@ func (s *lossSearch) loadMissingWrites(ctx context.Context, t *local.Target) (st
 	own := found[t.TimelineID]
 	if own.Began == 0 {
 		// The timeline is not announced yet, or the announcement is lost.
-		own = contents.FoundTimeline{ID: t.TimelineID, Cluster: s.Cluster(), Began: s.registry.timeForSeries(ctx, t, found)}
+		began := s.registry.timeForSeries(ctx, t, found)
+		own = contents.FoundTimeline{ID: t.TimelineID, Cluster: s.Cluster(), Began: began}
 	}
 	if len(found) == 0 && t.Settings.Timeline != "" {
-		return stored, next, fmt.Errorf("%s has nothing of this cluster", t.Settings.To)
+		return stored, next, fmt.Errorf("%s holds no backup of this cluster", t.Settings.To)
 	}
 	since := time.Now().Add(-max(t.Keep(), local.DefaultKeep)).UnixMilli()
-	timelines, err := contents.FindLineage(ctx, contents.RetryingBucket{Bucket: t.Bucket}, found, own, s.Host.View().Identity.ClusterName, since)
+	retrying := contents.RetryingBucket{Bucket: t.Bucket}
+	timelines, err := contents.FindLineage(ctx, retrying, found, own, s.Host.View().Identity.ClusterName, since)
 	if err != nil {
 		return stored, next, err
 	}
@@ -48,7 +53,8 @@ func (s *lossSearch) loadMissingWrites(ctx context.Context, t *local.Target) (st
 	earlier := slices.Concat(timelines[1:], contents.EarlierTimelines(found, t.TimelineID))
 	// While the right disks were away, the nodes may have run as another cluster with the same id.
 	var interludes []wire.ClusterID
-	for _, timeline := range slices.SortedFunc(maps.Values(found), func(a, b contents.FoundTimeline) int { return cmp.Compare(a.Began, b.Began) }) {
+	byStart := func(a, b contents.FoundTimeline) int { return cmp.Compare(a.Began, b.Began) }
+	for _, timeline := range slices.SortedFunc(maps.Values(found), byStart) {
 		if timeline.Cluster == s.Cluster() && timeline.ID != own.ID && timeline.Began > own.Began {
 			interludes = append(interludes, timeline.ID)
 		}
@@ -81,9 +87,14 @@ func (s *lossSearch) loadMissingWrites(ctx context.Context, t *local.Target) (st
 	return stored, next, nil
 }
 
-// inheritMissingWrites returns the record of the newest among the earlier timelines that has one.
-// It leaves out the writes that the cluster has got back, as when the right disks have returned.
-func (s *lossSearch) inheritMissingWrites(ctx context.Context, t *local.Target, earlier []wire.ClusterID) (missingWritesRecord, error) {
+// inheritMissingWrites returns the record of the newest earlier timeline that contains one. It
+// marks the entries to be judged again, because the cluster may have got the writes back, as when
+// the right disks return.
+func (s *lossSearch) inheritMissingWrites(
+	ctx context.Context,
+	t *local.Target,
+	earlier []wire.ClusterID,
+) (missingWritesRecord, error) {
 	for _, id := range earlier {
 		record, exists, err := readMissingWritesRecord(ctx, t.Bucket, id)
 		if err != nil {

@@ -14,32 +14,32 @@ import (
 	"flotilla/server/backup/internal/local"
 )
 
-// This file keeps track of the writes that an earlier timeline of the backup has and the cluster
-// lacks (DESIGN.md#writes-left-behind). It does not matter why that timeline was left: a revert of
-// all disks, a recovery, a restore of the cluster or a new bootstrap. The leader of group 0 does
-// the work:
+// Missing writes are writes that an earlier timeline contains and the cluster does not
+// (DESIGN.md#writes-left-behind). It does not matter why that timeline was left: a revert of all
+// disks, a recovery, a restore of the cluster or a new bootstrap. The leader of group 0 tracks
+// them:
 //
 //  1. It lists each earlier timeline once, and notes where its groups end (missingwritesends.go).
 //  2. It judges those ends against the Raft logs (missingwritesjudge.go), and drops the ones that
-//     the cluster has. That must happen soon, because the logs are compacted.
+//     the cluster contains. That must happen soon, before the logs are compacted.
 //  3. It stores what remains in the present timeline's folder (missingwritesrecord.go), where later
 //     leaders and later timelines find it.
-//  4. Status warns until the operator settles an entry, or its data has left the bucket
+//  4. Status warns until the operator settles an entry, or its data is gone from the bucket
 //     (missingwritesreport.go).
 //
-// The locations that the backup has left get the same treatment (formerlocations.go).
+// The backup's former locations get the same treatment (formerlocations.go).
 //
-// Nothing of an earlier timeline expires, so the writes stay for as long as the warning does.
+// Nothing in an earlier timeline expires, so the writes stay for as long as the warning does.
 
 const (
-	// A timeline with lacking writes is listed again, to see whether they were purged. The pause
-	// begins at leftBehindInterval, and grows to 1/relistShare of the time for which the node has
-	// watched, up to maxRelistPause.
+	// A timeline with missing writes is listed again, to see whether they were purged. The pause
+	// begins at LeftBehindInterval, and grows to 1/relistShare of the time that the node spent
+	// watching, up to maxRelistPause.
 	relistShare    = 10
 	maxRelistPause = time.Hour
 )
 
-// MissingWrites is what the leader of group 0 knows of the lacking writes.
+// MissingWrites keeps the record of missing writes up to date while this node leads group 0.
 type MissingWrites struct {
 	*local.Node
 	forks      *ForkDetector
@@ -49,16 +49,16 @@ type MissingWrites struct {
 	search     *lossSearch
 
 	// shown is the record for readers, or nil. A record never changes once it is stored here.
-	// shownFor is the backupLocation to which it belongs.
+	// shownFor is the local.BackupLocation to which it belongs.
 	shown    atomic.Pointer[missingWritesRecord]
 	shownFor atomic.Value
 
-	// turn is a lock that guards the other fields, and is held during a review. It is a channel so
+	// turn is a lock that guards the fields below, and is held during a review. It is a channel so
 	// that a caller can give up.
 	turn chan struct{}
-	// record belongs to the folder of settings. It is current if this node has read it from there
-	// since it became the leader, and has stored its changes. Otherwise it serves only to follow a
-	// move of the backup.
+	// record belongs to the folder of settings. It is current if this node read it from there after
+	// becoming the leader, and stored all its changes. Otherwise it serves only to follow a move of
+	// the backup.
 	record    missingWritesRecord
 	settings  catalog.Backup
 	isCurrent bool
@@ -75,7 +75,7 @@ func (w *MissingWrites) lock(ctx context.Context) (unlock func(), _ error) {
 	}
 }
 
-// isCurrentFor reports whether the record is that of the folder which settings name.
+// isCurrentFor reports whether the record is current, and belongs to the folder that settings name.
 func (w *MissingWrites) isCurrentFor(settings catalog.Backup) bool {
 	return w.isCurrent && local.BackupLocationOf(w.settings) == local.BackupLocationOf(settings)
 }
@@ -84,13 +84,13 @@ func (w *MissingWrites) isRelistDue() bool {
 	return len(w.record.Entries) > 0 && time.Since(w.listedAt) >= pauseAfter(time.Since(w.loadedAt))
 }
 
-// pauseAfter returns the pause before the next look at something that has been watched for so long.
+// pauseAfter returns the pause before the next look at something that was watched for so long.
 func pauseAfter(watched time.Duration) time.Duration {
 	return min(max(watched/relistShare, LeftBehindInterval), maxRelistPause)
 }
 
-// watchMissingWrites reviews the earlier timelines while this node leads group 0. It is no part of
-// runMaintenance, where a long sorting would hold it up.
+// watchMissingWrites reviews the earlier timelines while this node leads group 0. It runs apart
+// from the maintenance loop, where a long sorting would delay it.
 func (w *MissingWrites) watchMissingWrites() {
 	for syncutil.Sleep(w.Ctx, contents.ShipInterval) == nil {
 		unlock, err := w.lock(w.Ctx)
@@ -128,9 +128,11 @@ func (w *MissingWrites) reviewMissingWritesIfDue() {
 	w.runReview(ctx, settings, nil)
 }
 
-// runReview is reviewMissingWrites for the background, whose errors status shows.
+// runReview calls reviewMissingWrites for background work, and records its error for status.
 func (w *MissingWrites) runReview(ctx context.Context, settings catalog.Backup, edit missingWritesEdit) {
-	err := w.Guard.Do(guard.NoGroup, local.WorkMissingWrites, func() error { return w.reviewMissingWrites(ctx, settings, edit) })
+	err := w.Guard.Do(guard.NoGroup, local.WorkMissingWrites, func() error {
+		return w.reviewMissingWrites(ctx, settings, edit)
+	})
 	if w.Ctx.Err() == nil && w.Host.View().Backup().Equal(settings) {
 		w.WorkErrors.Record(local.WorkMissingWrites, err)
 	}
@@ -139,9 +141,13 @@ func (w *MissingWrites) runReview(ctx context.Context, settings catalog.Backup, 
 // missingWritesEdit changes a record. If it returns true, the change counts only once it is stored.
 type missingWritesEdit func(*missingWritesRecord) (mustBeStored bool)
 
-// reviewMissingWrites brings the record up to date, and stores it if it has changed. edit, unless
-// it is nil, may change it before that. The caller holds the lock.
-func (w *MissingWrites) reviewMissingWrites(ctx context.Context, settings catalog.Backup, edit missingWritesEdit) error {
+// reviewMissingWrites brings the record up to date, applies edit unless that is nil, and stores the
+// record if it changed. The caller holds the lock.
+func (w *MissingWrites) reviewMissingWrites(
+	ctx context.Context,
+	settings catalog.Backup,
+	edit missingWritesEdit,
+) error {
 	t, err := w.gate.OpenChecked(settings)
 	if err != nil {
 		return err
@@ -172,7 +178,8 @@ func (w *MissingWrites) reviewMissingWrites(ctx context.Context, settings catalo
 	if !next.equal(stored) {
 		err = next.store(ctx, t)
 	}
-	// A bucket that is full or read-only must not hide a loss. But it must not settle one.
+	// Show the record even if it was not stored, because a full or read-only bucket must not hide a
+	// loss. But a loss counts as settled only once that is stored.
 	if err == nil || !mustBeStored {
 		w.shown.Store(&next)
 		w.shownFor.Store(local.BackupLocationOf(settings))
@@ -187,9 +194,9 @@ func (w *MissingWrites) reviewMissingWrites(ctx context.Context, settings catalo
 	return nil
 }
 
-// keptAfter brings missingWritesRecord.Kept up to date. A keyspace leaves it only by a deletion
-// that is surely of this timeline. Reverted disks merely lack it, and a recovery may be about to
-// leave the timeline.
+// keptAfter brings missingWritesRecord.Kept up to date. A keyspace leaves that list only through a
+// deletion that certainly belongs to this timeline. On reverted disks the keyspace is merely
+// absent, and after a recovery the cluster may be about to leave the timeline.
 func (w *MissingWrites) keptAfter(was []wire.GroupID) []wire.GroupID {
 	view := w.Host.View()
 	kept := slices.DeleteFunc(slices.Clone(was), func(id wire.GroupID) bool {

@@ -13,12 +13,14 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// This file lists where the groups of an earlier timeline end, which is the first step of
-// missingwrites.go.
+// The first step in finding missing writes is to list where the groups of an earlier timeline end.
 
 // keyspaceEnds returns the end of each keyspace in a timeline, by name and then oldest first.
 // isWhole is false if some pack could not be read.
-func (s *lossSearch) keyspaceEnds(ctx context.Context, r *contents.Reader) (ends map[string][]contents.GroupEnd, isWhole bool, _ error) {
+func (s *lossSearch) keyspaceEnds(
+	ctx context.Context,
+	r *contents.Reader,
+) (ends map[string][]contents.GroupEnd, isWhole bool, _ error) {
 	defer s.Indexes.Share(r)()
 	ends = map[string][]contents.GroupEnd{}
 	err := r.EachKeyspace(ctx, "", contents.NewestState, func(history *contents.History) error {
@@ -33,9 +35,9 @@ func (s *lossSearch) keyspaceEnds(ctx context.Context, r *contents.Reader) (ends
 	return ends, len(r.Unreadable) == 0, err
 }
 
-// isTemporaryName reports whether ends has name only as that of a successor, which an old version
-// has shipped before it got its real one. A tenant may have chosen such a name too, but then no
-// other name has its group.
+// isTemporaryName reports whether name is only the temporary name of a successor, which an old
+// release uploaded before the successor got its real name. A tenant may have chosen such a name
+// too, but then its group appears under no other name.
 func isTemporaryName(ends map[string][]contents.GroupEnd, name string) bool {
 	if !stage.IsSuccessorName(name) {
 		return false
@@ -61,7 +63,11 @@ func endOfEntry(ends map[string][]contents.GroupEnd, e records.MissingWritesEntr
 
 // listEnds returns an undecided entry for each group that was written to in a timeline, and was
 // still wanted at its end.
-func (s *lossSearch) listEnds(ctx context.Context, t *local.Target, timeline contents.FoundTimeline) (entries []records.MissingWritesEntry, _ error) {
+func (s *lossSearch) listEnds(
+	ctx context.Context,
+	t *local.Target,
+	timeline contents.FoundTimeline,
+) (entries []records.MissingWritesEntry, _ error) {
 	common, err := s.describeTimeline(ctx, t, timeline)
 	if err != nil {
 		return nil, err
@@ -85,7 +91,7 @@ func (s *lossSearch) listEnds(ctx context.Context, t *local.Target, timeline con
 		}
 	}
 
-	err = r.EachSnapshotHistory(ctx, records.GroupsFolder(timeline.ID), contents.NewestState, func(history *contents.History) error {
+	addSnapshot := func(history *contents.History) error {
 		end := history.FindEnd()
 		if end.Deleted || end.Last.Group == wire.MetadataGroup {
 			return nil
@@ -97,12 +103,17 @@ func (s *lossSearch) listEnds(ctx context.Context, t *local.Target, timeline con
 			entries = append(entries, e)
 		}
 		return ctx.Err()
-	})
+	}
+	err = r.EachSnapshotHistory(ctx, records.GroupsFolder(timeline.ID), contents.NewestState, addSnapshot)
 	return entries, err
 }
 
 // describeTimeline returns an undecided entry with the fields that all entries of a timeline share.
-func (s *lossSearch) describeTimeline(ctx context.Context, t *local.Target, timeline contents.FoundTimeline) (records.MissingWritesEntry, error) {
+func (s *lossSearch) describeTimeline(
+	ctx context.Context,
+	t *local.Target,
+	timeline contents.FoundTimeline,
+) (records.MissingWritesEntry, error) {
 	view := s.Host.View()
 	leftAfterRevert, err := contents.WasLeftAfterRevert(ctx, t.Bucket, timeline.ID)
 	if err != nil {
@@ -118,13 +129,15 @@ func (s *lossSearch) describeTimeline(ctx context.Context, t *local.Target, time
 		return f.Series == timeline.Latest.Series
 	})
 	e.SameCluster = timeline.ID == t.TimelineID || timeline.Cluster == s.Cluster()
-	// A recovery of group 0 marks the folder as forked too, before it notes why.
+	// A recovery of group 0 also marks the folder as forked, before it records why. So the marker
+	// means a revert only if no recovery is left to explain it.
 	e.Reverted = e.SameCluster && leftAfterRevert && len(unchecked) == 0
 	return e, nil
 }
 
-// wantedEnds returns entries for the keyspaces that have had one name, oldest first. It takes the
-// last of them, and those that were kept. The others were deleted or replaced on purpose.
+// wantedEnds returns entries for namesakes, the keyspaces that owned one name, oldest first. It
+// selects the last of them, and those that were kept. The others were deleted or replaced on
+// purpose.
 func wantedEnds(
 	common records.MissingWritesEntry,
 	namesakes []contents.GroupEnd,
@@ -140,7 +153,8 @@ func wantedEnds(
 		e.End.Revision = end.Revision
 		e.Kept = slices.Contains(kept, e.End.Group)
 		e.Superseded = i < len(namesakes)-1
-		// The order goes by times. If a clock was wrong, the youngest group was really the last.
+		// The namesakes are ordered by time. If a clock was wrong, the youngest group was really
+		// the last.
 		isWanted := !e.Superseded || e.Kept || e.End.Group == youngest
 		if isWanted && !end.Deleted && end.Revision > contents.EmptyRevision {
 			entries = append(entries, e)

@@ -14,59 +14,59 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// This file decides whether the cluster has the last writes of a group in an earlier timeline.
+// This file decides whether the cluster contains the last writes of a group in an earlier timeline.
 //
 // Revisions cannot tell: new writes reuse them after a revert, and a recovery or a restore raises
-// them. But all three keep a group's id and its log indexes. So the cluster has the writes if its
-// log has the timeline's last command at the same index. Where the log cannot tell and a loss is
-// possible, the writes are reported as uncertain. A restore of the cluster begins the log of a
-// group that is no keyspace at a higher index, and records the saved one in the catalog.
+// them. But all three keep a group's id and its log indexes. So the cluster contains the writes if
+// its log holds the timeline's last command at the same index. Where the log cannot tell and a loss
+// is possible, the writes are reported as uncertain.
+//
+// The exception is a group that is not a keyspace. A restore of the cluster begins its log at a
+// higher index, and records the saved index in the catalog (see leaderEntry.beforeLeap).
 
 // lossVerdict is the result of judging a records.MissingWritesEntry.
 type lossVerdict int
 
 const (
 	lossUndecided lossVerdict = iota // it is left for a later try
-	lossDisproved                    // the log has the life's last command
-	lossUnlikely                     // nothing shows a loss, or an operator has deleted it
+	lossDisproved                    // the log contains the timeline's last command
+	lossUnlikely                     // nothing shows a loss, or an operator deleted the group
 	lossPossible                     // the history is broken, and nothing shows where
-	lossConfirmed
+	lossConfirmed                    // the writes are missing from the cluster
 )
 
 // earlierTimeline is what judging needs to know of a timeline besides its entries. It is zero for
 // one at a former location.
 type earlierTimeline struct {
-	// isRecoveredFrom says that recoveries have led from it to the present timeline.
+	// isRecoveredFrom is true if only recoveries lie between it and the present timeline.
 	isRecoveredFrom bool
-	// forks are the recoveries of group 0 that may have lost changes of its catalog. isSettled says
-	// that `flotilla cluster recover` has dealt with those.
+	// forks are the recoveries of group 0 that may have lost changes of its catalog. isSettled is
+	// true once `flotilla cluster recover` dealt with them.
 	forks     []catalog.Fork
 	isSettled bool
 
-	// reader reads the timeline. ends has the last pieces of its keyspaces, once one was needed.
+	// reader reads the timeline. ends holds the last pieces of its keyspaces, once one was needed.
 	reader *contents.Reader
 	ends   map[string][]contents.GroupEnd
 }
 
-// lossJudge has the evidence for one round of judging.
+// lossJudge holds the evidence for one round of judging.
 type lossJudge struct {
 	view    *catalog.View
 	reached []wire.NodeID
-	// answers has what the leaders have said, under the questions.
+	// answers maps each question to a leader's answer.
 	answers map[leaderEntry]leaderEntry
-	// stored returns the last command of an entry as the backup has it. hasKey is hasKeyOfRevision.
-	// They are called only if needed, because they are costly.
+	// stored reads the last command of an entry from the backup. hasKey is
+	// lossSearch.hasKeyOfRevision. Both are costly, so they are called only if needed.
 	stored func(records.MissingWritesEntry, *earlierTimeline) contents.StoredCommand
 	hasKey func(g wire.GroupID, revision int64) (bool, error)
-	// isInPresentTimeline reports whether the backup's present timeline has the group of an entry
-	// too.
+	// isInPresentTimeline reports whether the present timeline also contains an entry's group.
 	isInPresentTimeline func(records.MissingWritesEntry) bool
 }
 
 // judgeUndecided judges the undecided entries of record, and removes those that show no loss.
 func (s *lossSearch) judgeUndecided(ctx context.Context, t *local.Target, record *missingWritesRecord) error {
-	// The catalog must know every keyspace that the cluster itself has shipped to an earlier
-	// timeline.
+	// The catalog must know every keyspace that the cluster itself uploaded to an earlier timeline.
 	if !record.hasUndecided() || !s.ConfirmCatalog(ctx) {
 		return nil
 	}
@@ -123,10 +123,17 @@ func (s *lossSearch) judgeUndecided(ctx context.Context, t *local.Target, record
 	return ctx.Err()
 }
 
-func (s *lossSearch) openEarlierTimelines(ctx context.Context, t *local.Target, ids []wire.ClusterID) (map[wire.ClusterID]*earlierTimeline, error) {
+func (s *lossSearch) openEarlierTimelines(
+	ctx context.Context,
+	t *local.Target,
+	ids []wire.ClusterID,
+) (map[wire.ClusterID]*earlierTimeline, error) {
 	timelines := map[wire.ClusterID]*earlierTimeline{}
 	for _, id := range ids {
-		timeline := &earlierTimeline{reader: contents.NewReader(t.Bucket, id), isRecoveredFrom: records.DescendsFrom(t.TimelineID, id)}
+		timeline := &earlierTimeline{
+			reader:          contents.NewReader(t.Bucket, id),
+			isRecoveredFrom: records.DescendsFrom(t.TimelineID, id),
+		}
 		var err error
 		timeline.forks, timeline.isSettled, err = uncheckedForks(ctx, t.Bucket, id, s.Host.View().Recovery().Forks)
 		if err != nil {
@@ -138,7 +145,7 @@ func (s *lossSearch) openEarlierTimelines(ctx context.Context, t *local.Target, 
 }
 
 // withVerdict returns e after a verdict, and whether it stays in the record. Only a proof overrules
-// what an earlier timeline has found.
+// a loss that was found in an earlier timeline.
 func withVerdict(e records.MissingWritesEntry, verdict lossVerdict) (_ records.MissingWritesEntry, stays bool) {
 	if verdict == lossUndecided {
 		return e, true
@@ -151,47 +158,50 @@ func withVerdict(e records.MissingWritesEntry, verdict lossVerdict) (_ records.M
 	return e, stays
 }
 
-// judgeOtherChanges decides the entries of whole lives. A reverted timeline has something that the
-// cluster lacks. If that is in no other group, it must be in the catalog.
+// judgeOtherChanges decides the entries that stand for whole timelines. A timeline that was left
+// after a revert contains some change that the cluster lost. If no other group accounts for that
+// change, it must be in the catalog, and the entry stays to report it.
 func judgeOtherChanges(entries []records.MissingWritesEntry) (kept []records.MissingWritesEntry) {
-	lacks, waits := map[wire.ClusterID]bool{}, map[wire.ClusterID]bool{}
+	hasLoss, isPending := map[wire.ClusterID]bool{}, map[wire.ClusterID]bool{}
 	for _, e := range entries {
 		if !e.IsOfWholeTimeline() {
-			lacks[e.Timeline] = lacks[e.Timeline] || e.Confirmed
-			waits[e.Timeline] = waits[e.Timeline] || e.Undecided
+			hasLoss[e.Timeline] = hasLoss[e.Timeline] || e.Confirmed
+			isPending[e.Timeline] = isPending[e.Timeline] || e.Undecided
 		}
 	}
 	for _, e := range entries {
 		if e.IsOfWholeTimeline() && e.Undecided {
-			if lacks[e.Timeline] {
+			if hasLoss[e.Timeline] {
 				continue
 			}
-			e.Confirmed, e.Undecided = !waits[e.Timeline], waits[e.Timeline]
+			e.Confirmed, e.Undecided = !isPending[e.Timeline], isPending[e.Timeline]
 		}
 		kept = append(kept, e)
 	}
 	return kept
 }
 
-// isOfAncestor reports whether the catalog has simply gone on from some state of e's timeline.
-// After a new bootstrap an id is that of another keyspace, and a restore of the cluster marks what
-// it leaves out as deleted.
+// isOfAncestor reports whether the present catalog descends from some state of e's timeline.
+// Otherwise its ids and tombstones say nothing about e: a new bootstrap gives the ids to other
+// keyspaces, and a restore of the cluster marks what it omits as deleted.
 func isOfAncestor(e records.MissingWritesEntry, timeline *earlierTimeline) bool {
 	return e.Reverted || e.Own || timeline.isRecoveredFrom
 }
 
-// question returns what to ask a leader about e. That is the leader of e's own group, even if that
-// has lost its name since, and otherwise of the keyspace that has the name now.
+// question returns what to ask a leader about e. It addresses e's own group, even if that lost its
+// name since, and otherwise the keyspace that owns the name now. exists is false if there is
+// neither.
 func (j lossJudge) question(e records.MissingWritesEntry, timeline *earlierTimeline) (_ leaderEntry, exists bool) {
 	q := leaderEntry{Group: e.End.Group, Index: e.End.To}
 	g, isKnown := j.view.FindGroup(q.Group)
 	if e.End.Name == "" {
 		return q, isKnown && !g.Deleted && g.Name == "" && !e.IsOfWholeTimeline()
 	}
-	// A keyspace that a restore has replaced because it had no quorum may never answer. One that is
-	// kept is waited for, unless its quorum is given up.
+	// A keyspace that a restore replaced for want of a quorum may never answer. If it is kept, wait
+	// for it, unless its quorum is lost permanently.
 	isSetAside := g.FormerName == e.End.Name && (e.SameCluster || e.Kept)
-	mayAnswer := local.HasMajority(g.Members.Voters, j.reached) || (e.Kept && 2*j.view.LostVoters(&g) < len(g.Members.Voters))
+	mayRegainQuorum := 2*j.view.LostVoters(&g) < len(g.Members.Voters)
+	mayAnswer := local.HasMajority(g.Members.Voters, j.reached) || (e.Kept && mayRegainQuorum)
 	if g.Name == e.End.Name || (isSetAside && mayAnswer) {
 		return q, true
 	}
@@ -199,7 +209,7 @@ func (j lossJudge) question(e records.MissingWritesEntry, timeline *earlierTimel
 	return q, exists && !e.Kept
 }
 
-// judge decides whether the cluster lacks the writes of e.
+// judge decides whether the writes of e are missing from the cluster.
 func (j lossJudge) judge(e records.MissingWritesEntry, timeline *earlierTimeline) lossVerdict {
 	if j.wasGivenUp(e, timeline) {
 		return lossUnlikely
@@ -238,10 +248,12 @@ func (j lossJudge) wasGivenUp(e records.MissingWritesEntry, timeline *earlierTim
 	if e.Kept && timeline.isRecoveredFrom {
 		return false // A recovery deletes it if the lost nodes had given its name to another.
 	}
-	// After a revert it may have been replaced by an older state, and have expired. Or it was
-	// deleted in its reverted state, which a restore from the present timeline would bring back.
+	// After a revert, a deletion proves less. The keyspace may have been replaced by an older
+	// state, and then have expired. Or it was deleted in its reverted state, which a restore from
+	// the present timeline would bring back.
 	_, hasSuccessor := j.view.Keyspace(e.End.Name)
-	return !e.Reverted || !((hasSuccessor && !e.Kept) || j.isInPresentTimeline(e))
+	mayBeReplaced := hasSuccessor && !e.Kept
+	return !e.Reverted || (!mayBeReplaced && !j.isInPresentTimeline(e))
 }
 
 // judgeKeyspace is judge for a keyspace whose leader answered with log.
@@ -310,7 +322,11 @@ func (j lossJudge) findRestoreAfterBootstrap(e records.MissingWritesEntry, log l
 // Gap: the disks are reverted while the location is down, and the backup then moves. If the
 // keyspace's log is compacted before the old location comes back, nothing shows the loss, and it is
 // not reported.
-func (j lossJudge) judgeCompacted(e records.MissingWritesEntry, timeline *earlierTimeline, log leaderEntry) lossVerdict {
+func (j lossJudge) judgeCompacted(
+	e records.MissingWritesEntry,
+	timeline *earlierTimeline,
+	log leaderEntry,
+) lossVerdict {
 	isClusterRestored := !isOfAncestor(e, timeline) && !e.SameCluster
 	if isClusterRestored && !log.Precedes {
 		// The log no longer shows from which state the cluster was restored.
@@ -324,7 +340,8 @@ func (j lossJudge) judgeCompacted(e records.MissingWritesEntry, timeline *earlie
 	return lossUnlikely
 }
 
-// judgeRestored decides for a keyspace g that was restored from some unknown state.
+// judgeRestored decides for a keyspace g that was restored from an unknown state. A key that was
+// written at the last revision of end suggests that the state included that write.
 //
 // Gap: after a revert, new writes reach the last lost revision, and the keyspace is restored from
 // them over a day before the backup is compared. The replaced group has then expired with its log,
@@ -340,11 +357,11 @@ func (j lossJudge) judgeRestored(end records.Extent, g wire.GroupID) lossVerdict
 	return lossPossible
 }
 
-// judgeOtherGroup decides for a group that is no keyspace. Its commands have no times, and a revert
-// or a new bootstrap may give another command the same index and term.
+// judgeOtherGroup decides for a group that is not a keyspace. Its commands carry no times, and a
+// revert or a new bootstrap may give another command the same index and term.
 //
 // Gap: the disks are reverted while the location is down, and only writes of kv are lost. Other
-// writes take their place, and the nodes restart again before they reach the backup. The timeline
+// writes take their indexes, and the nodes restart again before they reach the backup. The timeline
 // then does not count as reverted, and the loss is not reported.
 func judgeOtherGroup(e records.MissingWritesEntry, log leaderEntry, isAncestor bool) lossVerdict {
 	isExact := e.Term != 0
@@ -360,8 +377,13 @@ func judgeOtherGroup(e records.MissingWritesEntry, log leaderEntry, isAncestor b
 }
 
 // judgeEntry compares the last piece of a keyspace with the entry at the same index of its log.
-// isAncestor says that the cluster has gone on from some state of the piece's timeline.
-func judgeEntry(end records.Extent, log leaderEntry, isAncestor bool, stored func() contents.StoredCommand) lossVerdict {
+// isAncestor is the result of isOfAncestor.
+func judgeEntry(
+	end records.Extent,
+	log leaderEntry,
+	isAncestor bool,
+	stored func() contents.StoredCommand,
+) lossVerdict {
 	hasCommand, proposedAt := log.Hash != records.ParentHash{}, log.Command.Time
 	switch {
 	case log.Beyond || log.Revision < end.Revision:
@@ -380,9 +402,9 @@ func judgeEntry(end records.Extent, log leaderEntry, isAncestor bool, stored fun
 		return lossConfirmed
 	}
 
-	// Only the times are left, as when a release before 0.8 has encrypted the piece. That of a
-	// piece of changes may be a little later than its last command (see encodeChanges). A command
-	// without a time is from before the backup began, so an ancestor has it too.
+	// Only the times are left, as for a piece that a release before 0.8 encrypted. The time of a
+	// piece of changes may be a little later than its last command's (see ship.EncodeChanges). A
+	// command without a time is from before the backup began, so an ancestor contains it too.
 	isFromBeforeBackup := hasCommand && isAncestor && proposedAt == 0
 	isTooEarly := end.Kind == records.KindChanges && proposedAt < end.Last-contents.OrdinarySkew && !isFromBeforeBackup
 	if proposedAt > end.Last || isTooEarly {

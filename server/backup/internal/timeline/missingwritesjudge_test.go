@@ -20,7 +20,8 @@ func TestTheLogShowsWhetherItHasTheLastPiece(t *testing.T) {
 		return leaderEntry{Revision: 7, Hash: records.ParentHash{1}, Command: command}
 	}
 	encrypted := contents.StoredCommand{}
-	same, other := contents.StoredCommand{Hash: records.ParentHash{1}}, contents.StoredCommand{Hash: records.ParentHash{2}}
+	same := contents.StoredCommand{Hash: records.ParentHash{1}}
+	other := contents.StoredCommand{Hash: records.ParentHash{2}}
 	stanza := func(time int64) contents.StoredCommand {
 		return contents.StoredCommand{ID: records.CommandID{Index: 9, Term: 2, Time: time}}
 	}
@@ -30,24 +31,24 @@ func TestTheLogShowsWhetherItHasTheLastPiece(t *testing.T) {
 		stored contents.StoredCommand
 		want   lossVerdict
 	}{
-		"the same command":                 {changes, command(at), encrypted, lossDisproved},
-		"a leader whose clock was ahead":   {changes, command(at + 9000), same, lossDisproved},
-		"the same, by its stanza":          {changes, command(at + 9000), stanza(at + 9000), lossDisproved},
-		"another command, by its stanza":   {changes, command(at - 10), stanza(at), lossConfirmed},
-		"the same for a base":              {base, command(at - 10), stanza(at - 20), lossConfirmed},
-		"a later command":                  {changes, command(at + 1), encrypted, lossConfirmed},
-		"a clock that was reverted too":    {changes, command(at - 1), other, lossConfirmed},
-		"a much earlier command":           {changes, command(at - 60_000), encrypted, lossConfirmed},
-		"a smoothed time":                  {changes, command(at - 10), encrypted, lossUnlikely},
-		"an election in its place":         {changes, leaderEntry{Revision: 7}, encrypted, lossConfirmed},
-		"restored from an older state":     {changes, leaderEntry{Revision: 1e12, Beyond: true}, same, lossConfirmed},
-		"restored from this state":         {changes, leaderEntry{Revision: 1e12, Compacted: true}, same, lossUnlikely},
-		"a lower revision":                 {changes, leaderEntry{Revision: 4, Compacted: true}, same, lossConfirmed},
-		"a command before the base":        {base, command(at - 60_000), encrypted, lossUnlikely},
-		"an older command of another life": {base, command(at - 60_000), other, lossConfirmed},
-		"a command after the base":         {base, command(at + 1), encrypted, lossConfirmed},
-		"a command from before the backup": {base, command(0), same, lossDisproved},
-		"an election in the base's place":  {base, leaderEntry{Revision: 7}, other, lossConfirmed},
+		"the same command":                     {changes, command(at), encrypted, lossDisproved},
+		"a leader whose clock was ahead":       {changes, command(at + 9000), same, lossDisproved},
+		"the same, by its stanza":              {changes, command(at + 9000), stanza(at + 9000), lossDisproved},
+		"another command, by its stanza":       {changes, command(at - 10), stanza(at), lossConfirmed},
+		"the same for a base":                  {base, command(at - 10), stanza(at - 20), lossConfirmed},
+		"a later command":                      {changes, command(at + 1), encrypted, lossConfirmed},
+		"a clock that was reverted too":        {changes, command(at - 1), other, lossConfirmed},
+		"a much earlier command":               {changes, command(at - 60_000), encrypted, lossConfirmed},
+		"a smoothed time":                      {changes, command(at - 10), encrypted, lossUnlikely},
+		"an election in its place":             {changes, leaderEntry{Revision: 7}, encrypted, lossConfirmed},
+		"restored from an older state":         {changes, leaderEntry{Revision: 1e12, Beyond: true}, same, lossConfirmed},
+		"restored from this state":             {changes, leaderEntry{Revision: 1e12, Compacted: true}, same, lossUnlikely},
+		"a lower revision":                     {changes, leaderEntry{Revision: 4, Compacted: true}, same, lossConfirmed},
+		"a command before the base":            {base, command(at - 60_000), encrypted, lossUnlikely},
+		"an older command of another timeline": {base, command(at - 60_000), other, lossConfirmed},
+		"a command after the base":             {base, command(at + 1), encrypted, lossConfirmed},
+		"a command from before the backup":     {base, command(0), same, lossDisproved},
+		"an election in the base's place":      {base, leaderEntry{Revision: 7}, other, lossConfirmed},
 	} {
 		if got := judgeEntry(c.end, c.log, false, func() contents.StoredCommand { return c.stored }); got != c.want {
 			t.Errorf("%s: the verdict is %d, want %d", name, got, c.want)
@@ -83,7 +84,8 @@ func TestOnlyADescendantsTombstoneExcusesAKeyspace(t *testing.T) {
 
 func TestOnlyTheStateOfAnEntrySettlesIt(t *testing.T) {
 	end := records.Extent{Name: "a", Group: 5, Revision: 7, Last: 900}
-	here, former := records.MissingWritesEntry{End: end}, records.MissingWritesEntry{End: end, Location: "/former", Own: true}
+	here := records.MissingWritesEntry{End: end}
+	former := records.MissingWritesEntry{End: end, Location: "/former", Own: true}
 	returnedTo := records.MissingWritesEntry{End: end, Location: "/present", Own: true}
 	for name, c := range map[string]struct {
 		entry          records.MissingWritesEntry
@@ -91,12 +93,12 @@ func TestOnlyTheStateOfAnEntrySettlesIt(t *testing.T) {
 		revision, time int64
 		want           bool
 	}{
-		"its place":                      {here, "", 7, 950, true},
-		"an older state":                 {here, "", 6, 800, false},
-		"another name of its place":      {here, "/mounted", 7, 900, true},
-		"its former place":               {former, "/former", 7, 950, true},
-		"the same id at another place":   {former, "", 8, 2000, false},
-		"a life that has gone on itself": {returnedTo, "", 8, 2000, false},
+		"its location":                    {here, "", 7, 950, true},
+		"an older state":                  {here, "", 6, 800, false},
+		"another name of its location":    {here, "/mounted", 7, 900, true},
+		"its former location":             {former, "/former", 7, 950, true},
+		"the same id at another location": {former, "", 8, 2000, false},
+		"a timeline that continued":       {returnedTo, "", 8, 2000, false},
 	} {
 		q := ops.MissingWritesRequest{Group: 5, Location: c.location, Revision: c.revision, Time: c.time}
 		if got := isRestoredBy(c.entry, q, "/present"); got != c.want {

@@ -22,8 +22,8 @@ import (
 // saved state and its index.
 const maxElections = 32
 
-// leadersService asks a node to describe one entry in the log of each of several groups. The
-// node answers only for those that it leads, because a leader's log has all that is committed.
+// leadersService asks a node to describe one entry in the log of each of several groups. The node
+// answers only for the groups that it leads, because a leader's log contains all committed entries.
 var leadersService = peerrpc.NewService(
 	"backup.leaders", peerrpc.Record[leaderEntries](&local.Codec), peerrpc.Record[leaderEntries](&local.Codec),
 )
@@ -38,11 +38,11 @@ type leaderEntry struct {
 
 	// Revision is the present revision of a keyspace.
 	Revision int64
-	// Beyond says that the log ends before Index, and Compacted that it begins after it. Precedes
-	// says that it begins at most maxElections entries later, as after a restore of that state.
+	// Beyond is true if the log ends before Index, and Compacted if it begins after Index. Precedes
+	// is true if it begins at most maxElections entries later, as after a restore of that state.
 	Beyond, Compacted, Precedes bool
-	// Hash is the records.ParentHash of the entry's last command, and Command its id. Both are zero
-	// if it has none.
+	// Hash is the records.ParentHash of the entry's last command, and Command is its id. Both are
+	// zero for an empty entry.
 	Hash    [16]byte
 	Command records.CommandID
 }
@@ -57,7 +57,11 @@ func (e leaderEntry) beforeLeap(saved flotilla.Index) leaderEntry {
 	return e
 }
 
-func (s *logService) serveLeaders(_ context.Context, _ flotilla.NodeID, q leaderEntries) (reply leaderEntries, _ error) {
+func (s *logService) serveLeaders(
+	_ context.Context,
+	_ flotilla.NodeID,
+	q leaderEntries,
+) (reply leaderEntries, _ error) {
 	reached := s.Host.Reached()
 	for _, e := range q.Of {
 		g := s.Host.Group(e.Group)
@@ -89,8 +93,8 @@ func (s *logService) serveLeaders(_ context.Context, _ flotilla.NodeID, q leader
 	return reply, nil
 }
 
-// askLeaders returns the answers to the questions that a leader has answered. Each is stored under
-// its question.
+// askLeaders sends the questions to all reachable nodes, and maps each question to its leader's
+// answer, if there is one.
 func (s *lossSearch) askLeaders(ctx context.Context, questions []leaderEntry) map[leaderEntry]leaderEntry {
 	ctx, cancel := context.WithTimeout(ctx, ReachTimeout)
 	defer cancel()
@@ -106,7 +110,7 @@ func (s *lossSearch) askLeaders(ctx context.Context, questions []leaderEntry) ma
 }
 
 // hasKeyOfRevision reports whether a key of the keyspace g was last written at revision. A restore
-// leaves the keys their revisions, so such a key shows that it has gone at least that far.
+// preserves the revisions of keys, so such a key shows that the restored state reached that far.
 func (s *lossSearch) hasKeyOfRevision(ctx context.Context, g flotilla.GroupID, revision int64) (bool, error) {
 	query := mvccwire.AppendBytes([]byte{byte(mvccwire.OpRange)}, etcdfield.RangeRequestKey, []byte{0})
 	query = mvccwire.AppendBytes(query, etcdfield.RangeRequestRangeEnd, []byte{0})

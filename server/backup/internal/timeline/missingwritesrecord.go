@@ -13,8 +13,8 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// missingWritesRecord is a records.Lacking, with the changes that the leader of group 0 makes to
-// it.
+// missingWritesRecord is a records.MissingWrites, with the changes that the leader of group 0 makes
+// to it.
 type missingWritesRecord records.MissingWrites
 
 func (r missingWritesRecord) clone() missingWritesRecord {
@@ -39,7 +39,7 @@ func (r missingWritesRecord) hasUndecided() bool {
 	return slices.ContainsFunc(r.Entries, func(e records.MissingWritesEntry) bool { return e.Undecided })
 }
 
-// add appends those of the entries that r neither has, nor has settled.
+// add appends the entries that r does not contain yet, unless they were settled.
 func (r *missingWritesRecord) add(entries ...records.MissingWritesEntry) {
 	known := setOf(r.Settled)
 	for _, e := range r.Entries {
@@ -86,11 +86,13 @@ func (r *missingWritesRecord) setVisit(v records.Visit) {
 	r.Visits = append(r.Visits, v)
 }
 
-// dropOutdated removes what concerns places that the catalog has forgotten. It also removes the
-// moves to the present location, whose lives have entries of their own.
+// dropOutdated removes the visits of locations that the catalog no longer lists. It also settles
+// the moves to the present location, whose timelines get entries of their own.
 func (r *missingWritesRecord) dropOutdated(view *catalog.View) {
 	r.Visits = slices.DeleteFunc(r.Visits, func(v records.Visit) bool {
-		return !slices.ContainsFunc(view.FormerBackups(), func(f catalog.FormerBackup) bool { return f.Series == v.Series })
+		return !slices.ContainsFunc(view.FormerBackups(), func(f catalog.FormerBackup) bool {
+			return f.Series == v.Series
+		})
 	})
 	r.settle(func(e records.MissingWritesEntry) bool {
 		return e.Note != "" && contents.IsAt(view.Backup(), e.Location, e.Endpoint)
@@ -107,9 +109,9 @@ func (r missingWritesRecord) timelinesHere() (timelines []wire.ClusterID) {
 	return timelines
 }
 
-// carry adds what the leader remembers in old, the record that it has kept under the settings was.
-// So a move needs nothing from the former location, which may be down. Without a move it adds only
-// the entries of other locations, which the present one may have failed to store.
+// carry adds what the leader remembers in old, the record that it kept under the settings was. So a
+// move needs nothing from the former location, which may be down. Without a move it adds only the
+// entries of other locations, which the present one may have failed to store.
 func (r *missingWritesRecord) carry(old missingWritesRecord, was, now catalog.Backup) {
 	hasMoved := !contents.IsAt(was, now.To, now.Endpoint)
 	old = old.clone()

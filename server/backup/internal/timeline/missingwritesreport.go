@@ -17,13 +17,15 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// This file shows the operator which writes of earlier timelines the cluster lacks (see
-// missingwrites.go), and takes the decision about them.
+// The last step in handling missing writes is to show them to the operator, who restores or settles
+// them.
 
-// missingWritesService passes ops.ShowMissingWrites and ops.SettleMissingWrites on to the leader of
+// missingWritesService forwards ops.ShowMissingWrites and ops.SettleMissingWrites to the leader of
 // group 0.
 var missingWritesService = peerrpc.NewService(
-	"backup.lacking", peerrpc.Record[MissingWritesCall](&local.Codec), peerrpc.Record[ops.MissingWritesList](&local.Codec),
+	"backup.lacking",
+	peerrpc.Record[MissingWritesCall](&local.Codec),
+	peerrpc.Record[ops.MissingWritesList](&local.Codec),
 )
 
 // MissingWritesCall is the request of missingWritesService.
@@ -32,16 +34,27 @@ type MissingWritesCall struct {
 	Settles   bool
 }
 
-func (w *MissingWrites) handleShowMissingWrites(ctx context.Context, q ops.MissingWritesRequest) (ops.MissingWritesList, error) {
+func (w *MissingWrites) handleShowMissingWrites(
+	ctx context.Context,
+	q ops.MissingWritesRequest,
+) (ops.MissingWritesList, error) {
 	return w.CallMissingWrites(ctx, MissingWritesCall{Selection: q})
 }
 
-func (w *MissingWrites) HandleSettleMissingWrites(ctx context.Context, q ops.MissingWritesRequest) (ops.MissingWritesList, error) {
+// HandleSettleMissingWrites ends the warning about the selected writes, and returns them.
+func (w *MissingWrites) HandleSettleMissingWrites(
+	ctx context.Context,
+	q ops.MissingWritesRequest,
+) (ops.MissingWritesList, error) {
 	return w.CallMissingWrites(ctx, MissingWritesCall{Selection: q, Settles: true})
 }
 
-var errNoCatalogLeader = &wire.Error{Code: wire.CodeNoLeader, Detail: "that needs a leader of group 0"}
+var errNoCatalogLeader = &wire.Error{
+	Code:   wire.CodeNoLeader,
+	Detail: "listing or settling missing writes needs a leader of group 0",
+}
 
+// CallMissingWrites sends q to the leader of group 0, which keeps the record.
 func (w *MissingWrites) CallMissingWrites(ctx context.Context, q MissingWritesCall) (ops.MissingWritesList, error) {
 	meta, _ := w.Host.Replica(wire.MetadataGroup)
 	if !w.CatalogHasLeader() {
@@ -51,9 +64,12 @@ func (w *MissingWrites) CallMissingWrites(ctx context.Context, q MissingWritesCa
 }
 
 // serveMissingWrites lists the selected entries, and removes them if the call settles them. It
-// reviews the record first, so that the answer does not depend on when watchMissingWrites has last
-// run.
-func (w *MissingWrites) serveMissingWrites(ctx context.Context, _ flotilla.NodeID, q MissingWritesCall) (list ops.MissingWritesList, _ error) {
+// reviews the record first, so that the answer does not depend on when watchMissingWrites last ran.
+func (w *MissingWrites) serveMissingWrites(
+	ctx context.Context,
+	_ flotilla.NodeID,
+	q MissingWritesCall,
+) (list ops.MissingWritesList, _ error) {
 	unlock, err := w.lock(ctx)
 	if err != nil {
 		return list, err
@@ -67,11 +83,13 @@ func (w *MissingWrites) serveMissingWrites(ctx context.Context, _ flotilla.NodeI
 	}
 
 	err = w.reviewMissingWrites(ctx, view.Backup(), func(record *missingWritesRecord) (mustBeStored bool) {
-		selected := slices.DeleteFunc(record.missingWrites(view), func(k ops.MissingWrites) bool { return !q.Selection.Selects(k) })
+		selected := slices.DeleteFunc(record.missingWrites(view), func(k ops.MissingWrites) bool {
+			return !q.Selection.Selects(k)
+		})
 		list.Keyspaces = selected[:min(len(selected), ops.MaxGroupsPerRequest)]
 		list.More = uint64(len(selected) - len(list.Keyspaces))
-		// The operator has not seen an undecided entry, so only its timeline and its name settle
-		// it.
+		// An undecided entry was never shown to the operator. So it is settled only by a request
+		// that names both its timeline and its keyspace.
 		isNamed := q.Selection.Timeline != "" && q.Selection.Keyspace != ""
 		record.settle(func(e records.MissingWritesEntry) bool {
 			if q.Selection.Group != 0 && !isRestoredBy(e, q.Selection, view.Backup().To) {
@@ -88,21 +106,24 @@ func (w *MissingWrites) serveMissingWrites(ctx context.Context, _ flotilla.NodeI
 		}
 	}
 
-	// Right after a recovery, the timeline may be about to be left, and has no entries yet. The
-	// caller tries again after this code.
+	// Right after a recovery, the cluster may be about to leave the timeline, and no entries exist
+	// for it yet. The caller retries after this code.
 	isPresent := q.Selection.Timeline == cmp.Or(view.Backup().Timeline, w.Cluster().String())
 	if q.Settles && isPresent && !w.reconciler.IsReconciled(view) {
-		return list, &wire.Error{Code: wire.CodeNoLeader, Detail: "the backup has yet to be checked against the recovery"}
+		return list, &wire.Error{
+			Code:   wire.CodeNoLeader,
+			Detail: "the backup is not yet checked against the recovered catalog",
+		}
 	}
 	return list, nil
 }
 
-// isRestoredBy reports whether the state that a restore has read has the writes of e. present is
+// isRestoredBy reports whether the state that a restore read contains the writes of e. present is
 // the backup's present location.
 //
-// A revert reuses revisions, so a higher one counts only in e's own timeline. That takes the same
-// place, and a timeline to which the cluster has not returned. Any other location must have e's
-// very end.
+// A revert reuses revisions, so a higher revision counts only within e's own timeline: at the same
+// location, and only if the cluster did not return to that timeline. A state from anywhere else
+// must end exactly where e does.
 func isRestoredBy(e records.MissingWritesEntry, q ops.MissingWritesRequest, present string) bool {
 	isSameTimeline := cmp.Or(q.Location, present) == cmp.Or(e.Location, present) && !(e.Own && e.Location == present)
 	isSameEnd := q.Revision == e.End.Revision && q.Time == e.End.Last
@@ -126,7 +147,7 @@ func describeEntry(e records.MissingWritesEntry, view *catalog.View) ops.Missing
 	if e.Superseded {
 		k.Superseded = e.End.Group
 	}
-	// Lives at several places may have the same id, and so the same name for a copy.
+	// Timelines at several locations may share an id, and so suggest the same name for a copy.
 	for {
 		if _, isTaken := view.NameOwner(k.CopyName()); !isTaken {
 			return k
@@ -135,8 +156,8 @@ func describeEntry(e records.MissingWritesEntry, view *catalog.View) ops.Missing
 	}
 }
 
-// missingWrites returns the entries that show a loss. The groups of a timeline that are not
-// keyspaces share one. r may be nil.
+// missingWrites returns the entries that show a loss. All groups of a timeline that are not
+// keyspaces share one element. r may be nil.
 func (r *missingWritesRecord) missingWrites(view *catalog.View) (list []ops.MissingWrites) {
 	if r == nil {
 		return nil
@@ -161,20 +182,20 @@ func (r *missingWritesRecord) missingWrites(view *catalog.View) (list []ops.Miss
 	return list
 }
 
-// DescribeLeftBehind returns the one warning about all that earlier timelines have and the cluster
-// lacks. An unfinished recovery comes first, because it may have lost revocations.
+// DescribeLeftBehind returns a single warning about everything that earlier timelines contain and
+// the cluster does not. An unfinished recovery comes first, because it may have lost revocations.
 func (w *MissingWrites) DescribeLeftBehind(view *catalog.View) (text phrase.Phrase, next phrase.Step, found bool) {
 	text, next, isUnfinished := w.leftBehind.describe(view)
 	list := w.shown.Load().missingWrites(view)
 	if len(list) == 0 {
 		return text, next, isUnfinished
 	}
-	lacks, advice := describeMissingWrites(list), adviseOnMissingWrites(list, len(view.Backup().Recipients) > 0)
+	missing, advice := describeMissingWrites(list), adviseOnMissingWrites(list, len(view.Backup().Recipients) > 0)
 	if isUnfinished {
 		both := phrase.Next(next.Name, next.String()+"; also "+advice, next.Target)
-		return phrase.Of("%s; and %s", text, lacks), both, true
+		return phrase.Of("%s; and %s", text, missing), both, true
 	}
-	return lacks, phrase.Next("restore_or_settle", advice, list[0].Keyspace), true
+	return missing, phrase.Next("restore_or_settle", advice, list[0].Keyspace), true
 }
 
 func describeMissingWrites(list []ops.MissingWrites) phrase.Phrase {
@@ -183,7 +204,8 @@ func describeMissingWrites(list []ops.MissingWrites) phrase.Phrase {
 	for _, k := range list {
 		switch {
 		case k.Moved:
-			parts = append(parts, phrase.Of("the backup has continued at %s, in a timeline that the cluster lacks", k.Location))
+			moved := phrase.Of("the backup continued at %s, in a timeline that the cluster does not know", k.Location)
+			parts = append(parts, moved)
 		case k.Uncertain:
 			possible = append(possible, k)
 		default:
@@ -222,7 +244,8 @@ func describeWrites(verb string, list []ops.MissingWrites) phrase.Phrase {
 func adviseOnMissingWrites(list []ops.MissingWrites, isEncrypted bool) string {
 	advice := fmt.Sprintf("get them with `%s`", list[0].Command())
 	if list[0].Moved {
-		advice = fmt.Sprintf("see what is there with `%s`; once `flotilla backup configure` has moved the backup there again, "+
+		advice = fmt.Sprintf("see what is there with `%s`; "+
+			"once `flotilla backup configure` has moved the backup there again, "+
 			"this warning names each keyspace and its command", list[0].Command())
 	} else if isEncrypted {
 		advice += " and --identity"

@@ -19,12 +19,12 @@ import (
 
 // A recovery may be told where the backup is (`cluster recover --from`). That can mean two things:
 //
-//   - The command's machine reaches the cluster's own place under another name.
+//   - The command's machine reaches the cluster's own location under another name.
 //   - The survivors' settings are of no use. The backup was moved or begun while they were down, or
 //     only a copy of it is left.
 //
-// This file tells them apart, by the timelines that the command has seen. A node never compares
-// with a place that lacks something which the command has seen.
+// The timelines that the command saw tell the two apart. A node never compares with a location that
+// is missing something that the command saw.
 
 // locate returns the settings with which to read the backup for a recovery. elsewhere is false if
 // they are the cluster's own.
@@ -36,7 +36,7 @@ func (cr *Comparer) locate(
 	if !named.IsNamed() {
 		return own, false, nil
 	}
-	// The cluster's own place comes first, because it may have more than a copy of it.
+	// The cluster's own location comes first, because a copy of it may be incomplete.
 	if !own.IsZero() {
 		if _, err := cr.findSeenTimeline(ctx, own, named.Timelines); err == nil {
 			return own, false, nil
@@ -58,14 +58,18 @@ func (cr *Comparer) locate(
 		}
 		failure = cmp.Or(failure, err)
 	}
-	return own, false, fmt.Errorf("node %d cannot read %s, and has that backup under no other name: %w",
+	return own, false, fmt.Errorf("node %d cannot read %s, and knows no other location of that backup: %w",
 		cr.Host.NodeID(), named.URL, failure)
 }
 
-// findSeenTimeline checks that the place of b has all that the command has seen, and returns the
+// findSeenTimeline checks that the location of b contains all that the command saw, and returns the
 // timeline there that continues the survivors' history. It returns in time even if a directory
 // hangs.
-func (cr *Comparer) findSeenTimeline(ctx context.Context, b catalog.Backup, seen []ops.SeenTimeline) (wire.ClusterID, error) {
+func (cr *Comparer) findSeenTimeline(
+	ctx context.Context,
+	b catalog.Backup,
+	seen []ops.SeenTimeline,
+) (wire.ClusterID, error) {
 	ctx, cancel := context.WithTimeout(ctx, ReachTimeout)
 	defer cancel()
 	var timeline wire.ClusterID
@@ -89,7 +93,11 @@ func (cr *Comparer) findSeenTimeline(ctx context.Context, b catalog.Backup, seen
 	}
 }
 
-func (cr *Comparer) chooseSeenTimeline(ctx context.Context, t *local.Target, seen []ops.SeenTimeline) (none wire.ClusterID, _ error) {
+func (cr *Comparer) chooseSeenTimeline(
+	ctx context.Context,
+	t *local.Target,
+	seen []ops.SeenTimeline,
+) (none wire.ClusterID, _ error) {
 	found, err := contents.FindTimelines(ctx, t.Bucket)
 	if err != nil {
 		return none, err
@@ -103,11 +111,11 @@ func (cr *Comparer) chooseSeenTimeline(ctx context.Context, t *local.Target, see
 	}
 	for _, theirs := range seen {
 		if !slices.ContainsFunc(timelines, func(l contents.Timeline) bool { return hasAllOf(l, theirs) }) {
-			return none, fmt.Errorf("it sees less of timeline %s there than the command does", theirs.ID)
+			return none, fmt.Errorf("the node sees less of timeline %s there than the command does", theirs.ID)
 		}
 	}
 
-	// A copy has the timeline to which this node has shipped. After a move, only the times can
+	// A copy contains the timeline to which this node uploaded. After a move, only the times can
 	// tell.
 	var followed contents.FoundTimeline
 	for _, timeline := range found {
@@ -124,12 +132,13 @@ func (cr *Comparer) chooseSeenTimeline(ctx context.Context, t *local.Target, see
 	}
 	latest, isClear, err := contents.LatestOf(ctx, t.Bucket, timelines)
 	if err == nil && !isClear {
-		err = fmt.Errorf("none of its timelines is clearly the last of this cluster: %s", contents.FormatTimelines(timelines))
+		err = fmt.Errorf("none of its timelines is clearly the last of this cluster: %s",
+			contents.FormatTimelines(timelines))
 	}
 	return latest, err
 }
 
-// hasAllOf reports whether l is the timeline that the command has seen, and goes at least as far.
+// hasAllOf reports whether l is the timeline that the command saw, and reaches at least as far.
 func hasAllOf(l contents.Timeline, seen ops.SeenTimeline) bool {
 	if l.ID != seen.ID {
 		return false

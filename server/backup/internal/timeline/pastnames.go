@@ -17,7 +17,7 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// PastNames answers which free names have data in the backup.
+// PastNames finds out which free keyspace names still have data in the backup.
 type PastNames struct {
 	*local.Node
 	search *contents.PastSearch
@@ -28,9 +28,11 @@ type PastNames struct {
 
 // Past reports which of the requested names are free in the cluster, but have data in the backup.
 // The objects of an earlier timeline never expire, so such a timeline counts only for one retention
-// period after its end. If the backup cannot be read, the result says why, and lists the names that
-// may have data. A search that is only slow goes on in the next request (see listingjob.go). The
-// only error is that of ctx.
+// period after its end.
+//
+// If the backup cannot be read, the result says why, and lists the names that may have data. A
+// search that is only slow continues in the next request (see local.ListingJobs). Past fails only
+// if ctx ends.
 func (p *PastNames) Past(ctx context.Context, q ops.PastRequest) (ops.Pasts, error) {
 	view := p.Host.View()
 	names := slices.DeleteFunc(slices.Clone(q.Keyspaces), func(name string) bool {
@@ -40,7 +42,7 @@ func (p *PastNames) Past(ctx context.Context, q ops.PastRequest) (ops.Pasts, err
 	if view.Backup().IsZero() || len(names) == 0 {
 		return ops.Pasts{}, nil
 	} else if q.Unread != "" {
-		// An earlier reply has told the caller why the backup cannot be read. Do not wait for the
+		// An earlier reply told the caller why the backup cannot be read. Do not wait for the
 		// bucket again.
 		return p.possiblePasts(view, names, q.Unread), nil
 	}
@@ -57,8 +59,8 @@ func (p *PastNames) Past(ctx context.Context, q ops.PastRequest) (ops.Pasts, err
 	return pasts, ctx.Err()
 }
 
-// readPast opens the bucket, lists its timelines within shipInterval, and searches them for the
-// names.
+// readPast opens the bucket, lists its timelines within contents.ShipInterval, and searches them
+// for the names.
 func (p *PastNames) readPast(ctx context.Context, view *catalog.View, names []string) (ops.Pasts, error) {
 	var pasts ops.Pasts
 	search := func(ctx context.Context, t *local.Target, found map[wire.ClusterID]contents.FoundTimeline) (err error) {
@@ -71,8 +73,8 @@ func (p *PastNames) readPast(ctx context.Context, view *catalog.View, names []st
 	return pasts, nil
 }
 
-// searchPast looks for the names in the present timeline, which is that of t, and in its
-// predecessors within the retention period. found has all timelines in the bucket.
+// searchPast looks for the names in t's timeline, and in its predecessors within the retention
+// period. found holds all timelines in the bucket.
 func (p *PastNames) searchPast(
 	ctx context.Context,
 	t *local.Target,
@@ -88,7 +90,8 @@ func (p *PastNames) searchPast(
 	}
 
 	since := now.Add(-t.Keep()).UnixMilli()
-	timelines, err := contents.FindLineage(ctx, contents.RetryingBucket{Bucket: t.Bucket}, found, own, view.Identity.ClusterName, since)
+	retrying := contents.RetryingBucket{Bucket: t.Bucket}
+	timelines, err := contents.FindLineage(ctx, retrying, found, own, view.Identity.ClusterName, since)
 	if err != nil {
 		return pasts, err
 	}
@@ -106,14 +109,13 @@ func (p *PastNames) searchPast(
 }
 
 // possiblePasts returns the result of Past if the backup cannot be read, for the reason why. It
-// returns the names that the catalog knows as deleted, or all names if there may be earlier
-// timelines. So an outage of the bucket does not block new tenants in a cluster that has lost no
+// lists the names that the catalog knows as deleted, or all names if there may be earlier
+// timelines. So an outage of the bucket does not block new tenants in a cluster that never lost a
 // keyspace.
 func (p *PastNames) possiblePasts(view *catalog.View, names []string, why string) ops.Pasts {
-	// Guess whether there are earlier timelines. Normally a timeline has the id of its cluster, and
-	// the setting Life is empty. It is set only if the folder with the cluster's id already held
-	// another history, so a valid id there suggests earlier timelines. If the last search began at
-	// the present timeline, its result replaces this guess.
+	// Guess whether there are earlier timelines. The setting Timeline is empty unless the folder
+	// with the cluster's id already held another history, so a valid id there suggests that there
+	// are. If the last search began at the present timeline, its result replaces this guess.
 	present, hasEarlierTimelines := records.ParseID(view.Backup().Timeline)
 	if timelines := p.timelines.Load(); timelines != nil && (*timelines)[0] == cmp.Or(present, p.Cluster()) {
 		hasEarlierTimelines = len(*timelines) > 1

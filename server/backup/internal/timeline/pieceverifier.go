@@ -18,27 +18,18 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// MaxClockSkew is assumed to exceed the difference between the clocks of any two nodes. So if a
-// command's time is that much later than the time of a stored piece, the piece cannot have that
-// command.
+// MaxClockSkew is assumed to exceed the difference between the clocks of any two nodes. So a stored
+// piece cannot contain a command whose time is that much later than the piece's.
 const MaxClockSkew = time.Hour
 
-// UnverifiedPiece is a stored part of a group's history that has yet to be checked against the
+// UnverifiedPiece is the last piece of a group in the folder, before it is checked against the
 // group's Raft log.
 //
-// If all disks of a cluster are reverted to an earlier state, the backup has commands that the
-// cluster has lost. New commands would then take the same log indexes, and the two histories have
-// "forked" (see forkDetector).
-//
-// The backup stores a group's history in pieces. The nodes remember how far each group has been
-// uploaded ("shipped"), which is the group's position. A piece beyond that position is suspicious,
-// but does not prove a fork. Positions are stored only periodically, so such pieces are usual after
-// a crash of all nodes. The group's log decides: if it lacks the piece's commands, there is a fork.
-// It is enough to check the group's last piece.
+// A piece beyond the group's position is suspicious, but does not prove a fork. Positions are
+// stored only periodically, so such pieces are usual after a crash of all nodes. The group's log
+// decides: if the piece's commands are missing from it, there is a fork.
 type UnverifiedPiece struct {
-	// Last is the extent of the group's last piece. It says that the piece ends at the log index
-	// To, with the keyspace at Revision. Its own field Last is the time of that end, in Unix
-	// milliseconds. Its Name is that of the keyspace, or empty if the group is no keyspace.
+	// Last is the extent of the piece.
 	Last records.Extent
 	// StartedAt is when the node started to use the backup, or last saw its clock jump, as after a
 	// suspension. It is in Unix milliseconds.
@@ -52,8 +43,8 @@ type pieceVerifier struct {
 	forks     *ForkDetector
 }
 
-// verifyPieces checks the unverified pieces against the local replicas. It removes those that match
-// from s.forkDetector.unverified. It returns a description of the first fork that it finds, or "".
+// verifyPieces checks the unverified pieces against the local replicas, and tells the ForkDetector
+// which of them match. It returns a description of the first fork that it finds, or "".
 func (v *pieceVerifier) verifyPieces(ctx context.Context, t *local.Target, unverified []UnverifiedPiece) (fork string) {
 	stored := &StoredEnds{Node: v.Node, Target: t, Ctx: ctx}
 	ctx, cancel := context.WithTimeout(ctx, contents.ShipInterval)
@@ -71,13 +62,14 @@ func (v *pieceVerifier) verifyPieces(ctx context.Context, t *local.Target, unver
 			continue
 		}
 
+		subject, at := contents.SubjectOf(last), contents.FormatTime(last.Last)
 		switch v.judgePiece(ctx, t, pending, stored) {
 		case pieceUndecided:
 			continue
 		case pieceAheadOfLog:
-			return fmt.Sprintf("its %s was further at %s than it is now", contents.SubjectOf(last), contents.FormatTime(last.Last))
+			return fmt.Sprintf("its %s, as of %s, is ahead of the cluster", subject, at)
 		case PieceDiffersFromLog:
-			return fmt.Sprintf("its %s had other commands at %s", contents.SubjectOf(last), contents.FormatTime(last.Last))
+			return fmt.Sprintf("its %s, as of %s, contains other commands than the log", subject, at)
 		case PieceAccepted:
 		}
 		v.forks.markVerified(last.Group)
@@ -88,20 +80,27 @@ func (v *pieceVerifier) verifyPieces(ctx context.Context, t *local.Target, unver
 // PieceVerdict is the result of checking a piece against its group's log.
 type PieceVerdict int
 
+// These are the results of checking a piece.
 const (
 	pieceUndecided      PieceVerdict = iota // the piece is left for a later try
 	PieceAccepted                           // the piece shows no fork
 	pieceAheadOfLog                         // a fork: the group has not reached the piece's end
-	PieceDiffersFromLog                     // a fork: the log has other commands than the piece
+	PieceDiffersFromLog                     // a fork: the log holds other commands than the piece
 )
 
-// judgePiece checks one piece against the local replica of its group. If the piece matches and
-// shipping cannot go on from the group's position, it also moves that position to the piece's end.
-func (v *pieceVerifier) judgePiece(ctx context.Context, t *local.Target, pending UnverifiedPiece, stored *StoredEnds) PieceVerdict {
+// judgePiece checks one piece against the local replica of its group. If the piece matches and the
+// uploads cannot continue from the group's position, it also moves that position to the piece's
+// end.
+func (v *pieceVerifier) judgePiece(
+	ctx context.Context,
+	t *local.Target,
+	pending UnverifiedPiece,
+	stored *StoredEnds,
+) PieceVerdict {
 	last := pending.Last
 	at, known, _ := v.positions.Position(last.Group)
 	r, here := v.Host.Replica(last.Group)
-	remembered := known && at.Index >= last.To // a node remembers shipping the piece
+	remembered := known && at.Index >= last.To // A node remembers uploading the piece.
 	if remembered || contents.IsDeleted(v.Host.View(), last.Group) {
 		return PieceAccepted
 	}
@@ -110,8 +109,8 @@ func (v *pieceVerifier) judgePiece(ctx context.Context, t *local.Target, pending
 	}
 
 	if v.replicaIsBehind(last) {
-		// The replica may only be lagging. There is a fork only if it leads and has all that was
-		// committed. hasAllCommitted takes time, so the other two checks are repeated after it.
+		// The replica may only be lagging. There is a fork only if it leads, and applied all that
+		// was committed. hasAllCommitted takes time, so the other two checks are repeated after it.
 		upToDate := v.Leads(last.Group) && v.hasAllCommitted(ctx, last)
 		if upToDate && v.Leads(last.Group) && v.replicaIsBehind(last) {
 			return pieceAheadOfLog
@@ -130,9 +129,9 @@ func (v *pieceVerifier) judgePiece(ctx context.Context, t *local.Target, pending
 		return verdict
 	}
 
-	// The piece matches. If the position is lost, or the log does not reach back to it, go on from
-	// the end of the piece. Do not do that if the backup has been begun anew since this node
-	// started, which gives it another Series. Every keyspace must then upload a new full copy.
+	// The piece matches. If the position is lost, or the log does not reach back to it, continue
+	// from the end of the piece. The exception is a series that began after this node started: in a
+	// new series, every keyspace must upload a new base.
 	positionUnusable := !known || v.HasCompacted(at.Group, at.Index)
 	if positionUnusable && t.Settings.Series == v.positions.SeriesAtStart {
 		v.resume(t, last)
@@ -140,13 +139,13 @@ func (v *pieceVerifier) judgePiece(ctx context.Context, t *local.Target, pending
 	return PieceAccepted
 }
 
-// judgeSnapshot checks the last snapshot of a group that is no keyspace against the local log,
-// which has reached its index.
+// judgeSnapshot checks the last snapshot of a group that is not a keyspace against the local log,
+// which reaches the snapshot's index.
 //
-// A revert may give another command the same index and term. But a leader has every committed
-// entry, so one that is older than this node's start was in its log by then. The exception is a
-// leader that was still catching up at its start, when no node remembers the snapshot either. That
-// only begins a timeline needlessly.
+// A revert may give another command the same index and term. But a leader's log contains every
+// committed entry. So a command from before this node's start must have been in the log at that
+// start. The exception is a leader that was still catching up then, while no node remembers the
+// snapshot either. That only begins a timeline needlessly.
 func (v *pieceVerifier) judgeSnapshot(end records.Extent, stored *StoredEnds) PieceVerdict {
 	theirs, err := stored.commandAt(end)
 	if err != nil {
@@ -171,8 +170,8 @@ func (v *pieceVerifier) judgeSnapshot(end records.Extent, stored *StoredEnds) Pi
 	return pieceUndecided
 }
 
-// replicaIsBehind reports whether the local replica has not reached the end of the piece with the
-// extent e, in its revision or in its commit index.
+// replicaIsBehind reports whether the revision or the commit index of the local replica is below
+// the end of the piece with the extent e.
 func (v *pieceVerifier) replicaIsBehind(e records.Extent) bool {
 	r, _ := v.Host.Replica(e.Group)
 	if m := v.Keyspaces.Store().Lookup(e.Group); m != nil {
@@ -183,12 +182,12 @@ func (v *pieceVerifier) replicaIsBehind(e records.Extent) bool {
 	return r.Commit < e.To
 }
 
-// hasAllCommitted reports whether the local replica of e's group, which leads, has applied all that
-// the group had committed before the call. It finds out by making a linearizable read.
+// hasAllCommitted reports whether the local replica of e's group, which leads, applied all that the
+// group committed before the call. It finds out by making a linearizable read.
 func (v *pieceVerifier) hasAllCommitted(ctx context.Context, e records.Extent) bool {
 	g := v.Host.Group(e.Group)
-	// A group that is no keyspace has an unknown state machine, so no query can be made for it. But
-	// an export begins with a linearizable read too, so start one and abort it.
+	// The state machine of a group that is not a keyspace is unknown here, so it cannot be queried.
+	// But an export also begins with a linearizable read, so start one and abort it.
 	if e.Name == "" {
 		var export abortingWriter
 		_, _ = g.Export(ctx, &export)
@@ -206,7 +205,7 @@ func (v *pieceVerifier) hasAllCommitted(ctx context.Context, e records.Extent) b
 	return ctx.Err() == nil
 }
 
-// abortingWriter is a writer that ends an export as soon as it begins, and notes that it has begun.
+// abortingWriter aborts an export at its first write, and records that the write happened.
 type abortingWriter struct{ written bool }
 
 // Write implements io.Writer.
@@ -215,11 +214,11 @@ func (w *abortingWriter) Write([]byte) (int, error) {
 	return 0, io.ErrClosedPipe
 }
 
-// wasOverwritten reports whether the log has other commands than the piece, at the same indexes.
+// wasOverwritten reports whether the log holds other commands than the piece, at the same indexes.
 //
 // It finds the log's last command at or before the piece's end. Without a fork, that is the piece's
 // last command, and was proposed no later than the piece's time. It is taken for another command if
-// it was proposed after the node started, or at least maxClockSkew after the piece's time. A piece
+// it was proposed after the node started, or at least MaxClockSkew after the piece's time. A piece
 // from after the node's start is never judged to be overwritten.
 //
 // For example, a piece ends at index 50 at 10:00, and the node started at 10:20. If the log's
@@ -241,8 +240,7 @@ func (v *pieceVerifier) wasOverwritten(pending UnverifiedPiece) bool {
 }
 
 // JudgeLastEntry compares the end of a piece with the log's entry at the same index. It detects a
-// fork that wasOverwritten misses, because the nodes have restarted since they took the other
-// commands. It reads from the bucket only if the times leave a doubt.
+// fork that wasOverwritten misses because the nodes restarted after they took the other commands.
 func (v *pieceVerifier) JudgeLastEntry(pending UnverifiedPiece, stored *StoredEnds) PieceVerdict {
 	end := pending.Last
 	commands, last, err := v.Host.Group(end.Group).Commands(max(end.To, 1)-1, end.To, 1)
@@ -274,7 +272,7 @@ func (e localEntry) judge(pending UnverifiedPiece, readStored func() (contents.S
 	end, command := pending.Last, e.command
 	proposedAt := local.TimeIn(command.Data)
 	if end.Revision <= contents.EmptyRevision && end.Kind == records.KindBase && proposedAt <= end.Last {
-		return PieceAccepted // The piece has no write that could be lost.
+		return PieceAccepted // The piece contains no write that could be lost.
 	} else if command.Index != 0 && proposedAt == end.Last {
 		return PieceAccepted
 	}
@@ -290,9 +288,9 @@ func (e localEntry) judge(pending UnverifiedPiece, readStored func() (contents.S
 		return PieceDiffersFromLog
 	}
 
-	// A release before 0.8 has encrypted the piece, so only the times are left. The clock of a
-	// command's proposer may have been a little ahead, and the base of a keyspace that has lost
-	// its name is dated back (baseOf).
+	// Only the times are left, as for a piece that a release before 0.8 encrypted. Allow for two
+	// things: the clock of a command's proposer may have been a little ahead, and the base of a
+	// keyspace that lost its name is dated back when it is uploaded.
 	mayBeDatedBack := end.Kind == records.KindBase && e.isSetAside
 	if !mayBeDatedBack && end.Last < pending.StartedAt && proposedAt > end.Last+contents.OrdinarySkew {
 		return PieceDiffersFromLog
@@ -300,8 +298,8 @@ func (e localEntry) judge(pending UnverifiedPiece, readStored func() (contents.S
 	return PieceAccepted
 }
 
-// StoredEnds reads the last pieces of groups during one call of verifyPieces. It lists the
-// folder at most once. That may take long, so ctx lacks the time limit of that call.
+// StoredEnds reads the last pieces of groups during one call of verifyPieces. It lists the folder
+// at most once. That may take long, so the time limit of that call does not apply to Ctx.
 type StoredEnds struct {
 	Node   *local.Node
 	Target *local.Target
@@ -341,11 +339,11 @@ func (e *StoredEnds) commandAt(end records.Extent) (contents.StoredCommand, erro
 }
 
 // hasFewerCommands detects a fork that wasOverwritten misses, in which the empty entries of
-// elections have taken the places of the lost commands.
+// elections took the indexes of the lost commands.
 //
 // It looks at the log's commands between the position at and the end of the piece e. A command
 // raises the revision by at most one. So if the piece is 10 revisions beyond the position and the
-// log has only 7 commands there, some are lost. hasFewerCommands reports true if the commands are
+// log holds only 7 commands there, some are lost. hasFewerCommands reports true if the commands are
 // too few in that way, and all were proposed before the time of the piece's end.
 func (v *pieceVerifier) hasFewerCommands(e records.Extent, at progress.Position) bool {
 	commands, last, err := v.Host.Group(e.Group).Commands(at.Index, e.To, local.MaxShareBytes)
@@ -358,15 +356,14 @@ func (v *pieceVerifier) hasFewerCommands(e records.Extent, at progress.Position)
 		})
 }
 
-// resume sets a keyspace's position to the end of its last piece e, after all nodes have lost that
-// position. Shipping then continues from there, so that the crash leaves no gap in the backup. A
-// keyspace that had no position at all also gets a new base, which is a full copy, because the
-// encryption keys may have changed.
+// resume sets a keyspace's position to the end of its last piece e, after all nodes lost that
+// position. The uploads then continue from there, so that the crash leaves no gap in the backup. A
+// keyspace without any position also gets a new base, because the encryption keys may have changed.
 //
 // Gap: a first base that the bucket stores only after the listing is no piece to resume from. The
-// next audit fills the gap before the second base, but only if the log still has the commands.
+// next audit fills the gap before the second base, but only if the log still holds the commands.
 func (v *pieceVerifier) resume(t *local.Target, e records.Extent) {
-	// A keyspace that was deleted or replaced since is still shipped under its former name.
+	// A keyspace that was deleted or replaced since is still uploaded under its former name.
 	if g, _ := v.Host.View().FindGroup(e.Group); g.OwnName() == e.Name && v.hasTimedCommandsAfter(e) {
 		v.positions.Merge(t.Settings.Series, []progress.Position{{
 			Group:    e.Group,
@@ -378,8 +375,8 @@ func (v *pieceVerifier) resume(t *local.Target, e records.Extent) {
 	}
 }
 
-// hasTimedCommandsAfter reports whether the local log has all committed commands after the piece e,
-// and each has a time. It reads them in parts, because they may fill many packs.
+// hasTimedCommandsAfter reports whether the local log holds all committed commands after the piece
+// e, and each carries a time. It reads them in parts, because they may fill many packs.
 func (v *pieceVerifier) hasTimedCommandsAfter(e records.Extent) bool {
 	r, _ := v.Host.Replica(e.Group)
 	for after := e.To; after < r.Commit; {

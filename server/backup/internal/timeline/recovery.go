@@ -6,62 +6,16 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
-	"time"
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/part"
 	"flotilla/raft/wire"
-	"flotilla/server/backup/internal/contents"
 	"flotilla/server/backup/internal/local"
 	"flotilla/server/backup/internal/progress"
 	"flotilla/server/backup/internal/records"
 )
-
-// handleReview reports what the backup has that the cluster lacks.
-func (h *RecoveryHandler) handleReview(ctx context.Context, q ops.KeyspaceRequest) (ops.BackupReview, error) {
-	return reviewReply(h.Review(ctx, ops.BackupLocation{}, q.Keyspace)), nil
-}
-
-func (h *RecoveryHandler) handleReviewAt(ctx context.Context, location ops.BackupLocation) (ops.BackupReview, error) {
-	return reviewReply(h.Review(ctx, location, "")), nil
-}
-
-// reviewReply returns the reply for the results of a review. If the backup cannot be read, it says
-// so in the reply and does not fail the command, because a retry would read the same bucket.
-func reviewReply(review ops.BackupReview, err error) ops.BackupReview {
-	if err != nil {
-		// If listing the bucket has only taken too long, Listed is the number of objects that were
-		// listed so far. After any other error it is 0.
-		review.Error, review.Listed = err.Error(), ops.ListedSoFar(err)
-	}
-	review.Keyspaces = review.Keyspaces[:min(len(review.Keyspaces), ops.MaxGroupsPerRequest)]
-	return review
-}
-
-// handleSettle records that the operator has dealt with the data that recoveries have lost from the
-// given lives. A timeline is one history of the cluster in the bucket.
-func (h *RecoveryHandler) handleSettle(ctx context.Context, q ops.Timelines) (ops.None, error) {
-	return ops.None{}, h.Settle(ctx, q.From, q.IDs)
-}
-
-// handleRestoreGroup replaces a group of package kv that has lost its quorum. The new group, the
-// successor, starts from the last snapshot in the backup.
-func (h *RecoveryHandler) handleRestoreGroup(ctx context.Context, call part.Call, q ops.SavedGroup) (ops.GroupRecovery, error) {
-	// The group's first replica is made at the node that gets the request.
-	if err := call.CheckTakesReplicas(); err != nil {
-		return ops.GroupRecovery{}, err
-	}
-	successor, err := h.RestoreGroup(ctx, q)
-	return ops.GroupRecovery{
-		Group:     q.Group,
-		Done:      err == nil,
-		Successor: successor,
-		From:      ops.FromBackup,
-	}, err
-}
 
 // RecoveryHandler carries out the requests that a recovery makes of the backup.
 type RecoveryHandler struct {
@@ -79,26 +33,29 @@ type RecoveryHandler struct {
 	reviewedRecovery  wire.Index
 }
 
-// Review reports what the backup has that the cluster lacks. With an empty name, it reports all
-// that recoveries of group 0 have lost. Otherwise it reports only the backup's copy of that
-// keyspace, if the keyspace has lost its quorum or is missing. An error means that the backup
-// cannot be read.
+// Review reports what the backup contains and the cluster does not. With an empty name, it reports
+// all that recoveries of group 0 lost. Otherwise it reports only the backup's copy of that
+// keyspace, if the keyspace lost its quorum or is missing. An error means that the backup cannot be
+// read.
 //
-// It reads the backup at the location named, or the cluster's own if that is zero.
-func (h *RecoveryHandler) Review(ctx context.Context, named ops.BackupLocation, name string) (review ops.BackupReview, _ error) {
+// It reads the backup at the location named, or at the cluster's own if named is zero.
+func (h *RecoveryHandler) Review(
+	ctx context.Context,
+	named ops.BackupLocation,
+	name string,
+) (review ops.BackupReview, _ error) {
 	view, reached, hadLeader := h.Host.View(), h.Host.Reached(), h.CatalogHasLeader()
-	// If the keyspace has lost its quorum, compare the backup with its surviving replicas.
+	// If the keyspace lost its quorum, compare the backup with its surviving replicas.
 	var groups []survivors
 	id, exists := view.Keyspace(name)
 	if g, _ := view.FindGroup(id); exists && !local.HasMajority(g.Members.Voters, reached) {
 		groups = []survivors{{group: id, name: name, nodes: h.ReachedMembers(&g)}}
 	} else if exists || (view.Recovery().Index == 0 && hadLeader) {
-		// Nothing is lost. Either the keyspace has its quorum, or group 0 has a leader and was
-		// never recovered (the Index of the last recovery is 0).
+		// Nothing is lost: either the keyspace kept its quorum, or group 0 has a leader and was
+		// never recovered.
 		return review, nil
 	}
 
-	// c is the listing of the backup's lives. copies has the backup's copy of each group in groups.
 	c, copies, err := h.comparer.compare(ctx, named, groups)
 	if err != nil {
 		return review, err
@@ -107,14 +64,14 @@ func (h *RecoveryHandler) Review(ctx context.Context, named ops.BackupLocation, 
 	review = c.review()
 	if name == "" {
 		if h.CatalogHasLeader() && hadLeader {
-			// Remember which lives the review has reported, so that Settle need not list the backup
+			// Remember which timelines the review reported, so that Settle need not list the backup
 			// again.
 			h.setReviewed(view, review.Timelines())
 		}
 		return review, nil
 	}
 
-	// Prefer the copy of the group that has the name now. Otherwise look among the lost keyspaces.
+	// Prefer the copy of the group that owns the name now. Otherwise look among the lost keyspaces.
 	found, has := copies[id]
 	i := slices.IndexFunc(review.Keyspaces, func(k ops.BackupCopy) bool { return k.Name == name })
 	if i >= 0 && !has {
@@ -126,24 +83,26 @@ func (h *RecoveryHandler) Review(ctx context.Context, named ops.BackupLocation, 
 	return ops.BackupReview{Keyspaces: []ops.BackupCopy{found}}, nil
 }
 
-// Settle marks lives as settled, which records that the operator has dealt with what the recoveries
-// so far have lost of them. It deletes nothing. It ignores lives that Review does not name, because
-// the cluster may still be writing to those.
+// Settle marks timelines as settled: the operator dealt with whatever the recoveries so far lost of
+// them. It deletes nothing. It ignores timelines that Review does not name, because the cluster may
+// still be writing to those.
 //
-// It reads the backup at the location named, or the cluster's own if that is zero.
+// It reads the backup at the location named, or at the cluster's own if named is zero.
 func (h *RecoveryHandler) Settle(ctx context.Context, named ops.BackupLocation, timelines []string) error {
 	view := h.Host.View()
 	var err error
 	if !h.wereReviewed(view, timelines) {
 		var review ops.BackupReview
 		review, err = h.Review(ctx, named, "")
-		timelines = slices.DeleteFunc(review.Timelines(), func(timeline string) bool { return !slices.Contains(timelines, timeline) })
+		timelines = slices.DeleteFunc(review.Timelines(), func(timeline string) bool {
+			return !slices.Contains(timelines, timeline)
+		})
 	}
 	if err != nil || !h.CatalogHasLeader() {
 		return &wire.Error{
 			Code:   wire.CodeConflict,
 			Cause:  err,
-			Detail: "that needs the backup, and a leader of group 0",
+			Detail: "settling a timeline needs a readable backup and a leader of group 0",
 		}
 	}
 
@@ -164,7 +123,7 @@ func (h *RecoveryHandler) Settle(ctx context.Context, named ops.BackupLocation, 
 	checked := t.WithCheck(h.heartbeats.CheckHeartbeat).Bucket
 	for _, timeline := range timelines {
 		id, _ := records.ParseID(timeline)
-		err := checked.Put(ctx, records.SettledKey(id), strings.NewReader(contents.FormatTime(time.Now().UnixMilli())))
+		err := checked.Put(ctx, records.SettledKey(id), local.MarkerContent())
 		// A copy of the backup may be read-only, and the cluster does not warn about it.
 		if err != nil && !elsewhere {
 			return &wire.Error{
@@ -179,32 +138,16 @@ func (h *RecoveryHandler) Settle(ctx context.Context, named ops.BackupLocation, 
 	return nil
 }
 
-// setReviewed records the timelines that a Review has reported.
-func (h *RecoveryHandler) setReviewed(view *catalog.View, timelines []string) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.reviewedTimelines, h.reviewedRecovery = timelines, view.Recovery().Index
-}
-
-// wereReviewed reports whether the last Review has reported all of the timelines, and group 0 has
-// not been recovered again since.
-func (h *RecoveryHandler) wereReviewed(view *catalog.View, timelines []string) bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	unreviewed := func(timeline string) bool { return !slices.Contains(h.reviewedTimelines, timeline) }
-	return h.reviewedRecovery == view.Recovery().Index && !slices.ContainsFunc(timelines, unreviewed)
-}
-
 // PrepareRecovery must be called before a data group is recovered from its surviving replicas,
-// whose log reaches up to the index keptUpTo. If the folder has a later state of the group, or
-// cannot be listed, the backup begins another timeline, and PrepareRecovery reports true.
+// whose log reaches up to the index keptUpTo. If the folder holds a later state of the group, or
+// cannot be listed, the backup begins a new timeline, and PrepareRecovery reports true.
 //
-// The old folder must not be continued in that case. Say that it has the group up to index 120, and
-// the survivors only up to 100. The state at 120 would count as the newest there until the
-// recovered group's log had passed 120. It would then expire, although it is the last copy of the
+// The old folder must not be continued in that case. Say that it holds the group up to index 120,
+// and the survivors only up to 100. The state at 120 would count as the newest there until the
+// recovered group's log passed 120. It would then expire, although it is the last copy of the
 // writes from 101 to 120.
 //
-// It reads the backup at the location named, or the cluster's own if that is zero.
+// It reads the backup at the location named, or at the cluster's own if named is zero.
 func (h *RecoveryHandler) PrepareRecovery(
 	ctx context.Context,
 	named ops.BackupLocation,
@@ -218,7 +161,8 @@ func (h *RecoveryHandler) PrepareRecovery(
 
 	refusal := func(why any) error {
 		return &wire.Error{Code: wire.CodeConflict, Group: id, Detail: fmt.Sprintf(
-			"the backup may be ahead of the surviving replicas, and cannot start a new timeline (%v): fix that, or give the backup another location",
+			"the backup may be ahead of the surviving replicas, and cannot start a new timeline (%v): "+
+				"fix that, or give the backup another location",
 			why,
 		)}
 	}
@@ -227,11 +171,9 @@ func (h *RecoveryHandler) PrepareRecovery(
 	c, copies, err := h.comparer.compare(ctx, named, []survivors{left})
 	shipped, _, _ := h.positions.Position(id)
 	found := copies[id]
-	// found is the backup's copy of the group, and shipped is how far this node knows the group to
-	// be uploaded. The timeline can continue if the copy belongs to an earlier timeline. It can
-	// also continue if the copy has no more than the survivors (it is not Ahead), and neither
-	// found.Index nor shipped.Index exceeds keptUpTo. But a comparison with another location says
-	// nothing of this folder.
+	// The timeline can continue if the backup's copy belongs to an earlier timeline, or if nothing
+	// was uploaded beyond what the survivors keep. But a comparison with another location says
+	// nothing about this folder.
 	mayContinue := found.Earlier || (!found.Ahead && max(found.Index, shipped.Index) <= keptUpTo)
 	if err == nil && !c.elsewhere && mayContinue {
 		return false, nil
@@ -243,11 +185,72 @@ func (h *RecoveryHandler) PrepareRecovery(
 	}
 	defer t.Close()
 
-	// beginTimeline may fail at the bucket after it has changed the catalog. That must not hold up
-	// the recovery, so only check whether the catalog has the new timeline.
+	// beginTimeline may fail at the bucket after it changed the catalog. That must not block the
+	// recovery, so only check whether the catalog names the new timeline.
 	err = h.registry.beginTimeline(ctx, *t.WithCheck(h.heartbeats.awaitFolder), records.NextTimelineID(t.TimelineID))
 	if local.BackupLocationOf(h.Host.View().Backup()) == local.BackupLocationOf(settings) {
-		return false, refusal(cmp.Or(err, errors.New("its settings have just changed")))
+		return false, refusal(cmp.Or(err, errors.New("its settings just changed")))
 	}
 	return true, nil
+}
+
+// handleReview reports what the backup contains and the cluster does not.
+func (h *RecoveryHandler) handleReview(ctx context.Context, q ops.KeyspaceRequest) (ops.BackupReview, error) {
+	return reviewReply(h.Review(ctx, ops.BackupLocation{}, q.Keyspace)), nil
+}
+
+func (h *RecoveryHandler) handleReviewAt(ctx context.Context, location ops.BackupLocation) (ops.BackupReview, error) {
+	return reviewReply(h.Review(ctx, location, "")), nil
+}
+
+// reviewReply returns the reply for the results of a review. If the backup cannot be read, it says
+// so in the reply and does not fail the command, because a retry would read the same bucket.
+func reviewReply(review ops.BackupReview, err error) ops.BackupReview {
+	if err != nil {
+		// If the listing only took too long, Listed is the number of objects that were listed so
+		// far. After any other error it is 0.
+		review.Error, review.Listed = err.Error(), ops.ListedSoFar(err)
+	}
+	review.Keyspaces = review.Keyspaces[:min(len(review.Keyspaces), ops.MaxGroupsPerRequest)]
+	return review
+}
+
+func (h *RecoveryHandler) handleSettle(ctx context.Context, q ops.Timelines) (ops.None, error) {
+	return ops.None{}, h.Settle(ctx, q.From, q.IDs)
+}
+
+// handleRestoreGroup replaces a group of package kv that lost its quorum. The new group, its
+// successor, starts from the last snapshot in the backup.
+func (h *RecoveryHandler) handleRestoreGroup(
+	ctx context.Context,
+	call part.Call,
+	q ops.SavedGroup,
+) (ops.GroupRecovery, error) {
+	// The group's first replica is made at the node that gets the request.
+	if err := call.CheckTakesReplicas(); err != nil {
+		return ops.GroupRecovery{}, err
+	}
+	successor, err := h.RestoreGroup(ctx, q)
+	return ops.GroupRecovery{
+		Group:     q.Group,
+		Done:      err == nil,
+		Successor: successor,
+		From:      ops.FromBackup,
+	}, err
+}
+
+// setReviewed records the timelines that a Review reported.
+func (h *RecoveryHandler) setReviewed(view *catalog.View, timelines []string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.reviewedTimelines, h.reviewedRecovery = timelines, view.Recovery().Index
+}
+
+// wereReviewed reports whether the last Review reported all of the timelines, and group 0 was not
+// recovered again since.
+func (h *RecoveryHandler) wereReviewed(view *catalog.View, timelines []string) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	unreviewed := func(timeline string) bool { return !slices.Contains(h.reviewedTimelines, timeline) }
+	return h.reviewedRecovery == view.Recovery().Index && !slices.ContainsFunc(timelines, unreviewed)
 }

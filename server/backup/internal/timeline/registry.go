@@ -16,22 +16,14 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// This file decides which folder of the bucket a backup goes to. The Shipper uploads ("ships") the
-// backup. A target (t) is the opened bucket together with the backup's settings.
-//
-// After a restore or a recovery, a cluster can have the same id as before, but a different history.
-// Two histories must never mix, so each of them, called a timeline, has a folder of its own:
-//
-//   - The folder of a cluster's first timeline is named after the cluster's id. For that timeline,
-//     the field Life of the backup's settings is empty.
-//   - A later timeline gets a new id of the same type, which Life then holds. In either case,
-//     t.timelineID names the folder.
-//   - A series is a run of the backup with one location and one set of keys. Each node remembers
-//     the series in which it has taken part (Followed).
-//   - A restore finds a timeline by two small objects. Its marker says that the timeline exists. A
-//     series entry says that a series is shipped to this timeline, and since when.
-
 // Registry chooses the timeline to which the cluster uploads, and announces it in the bucket.
+//
+// The folder of a cluster's first timeline is named after the cluster's id, and the setting
+// Timeline is then empty. A later timeline gets a new id of the same type, which that setting
+// holds.
+//
+// A restore finds a timeline by two small objects. Its marker says that the timeline exists. A
+// series entry says that a series uploads to this timeline, and since when.
 type Registry struct {
 	*local.Node
 	positions *progress.Positions
@@ -39,42 +31,44 @@ type Registry struct {
 
 // ChooseFolder chooses the folder for a backup that starts, or moves to another location. In order
 // of preference, it takes:
-//  1. the newest timeline at that location that the cluster remembers shipping to, unless another
-//     history has gone on there;
-//  2. the folder of the cluster's id, if no timeline has used that id;
+//  1. the newest timeline at that location that the cluster remembers uploading to, unless another
+//     history continued there;
+//  2. the folder of the cluster's id, if no timeline ever used that id;
 //  3. a new timeline.
-func (g *Registry) ChooseFolder(ctx context.Context, t *local.Target) error {
+func (reg *Registry) ChooseFolder(ctx context.Context, t *local.Target) error {
 	timelines, err := contents.FindTimelines(ctx, t.Bucket)
 	if err != nil {
 		return err
 	}
 
-	if own, found := g.FindOwnTimeline(ctx, timelines); found {
-		g.moveTo(t, own.ID)
+	if own, found := reg.FindOwnTimeline(ctx, timelines); found {
+		reg.moveTo(t, own.ID)
 		return nil
 	}
 
-	// idInUse says that this cluster id has had a timeline in a folder that is not named after the
-	// id.
+	// idInUse is true if this cluster id already owns a timeline in a folder of another name.
 	idInUse := false
 	for id, timeline := range timelines {
-		idInUse = idInUse || (timeline.Cluster == g.Cluster() && id != timeline.Cluster)
+		idInUse = idInUse || (timeline.Cluster == reg.Cluster() && id != timeline.Cluster)
 	}
-	has, err := contents.HasHistory(ctx, t.Bucket, g.Cluster())
+	has, err := contents.HasHistory(ctx, t.Bucket, reg.Cluster())
 	if err != nil || (!has && !idInUse) {
-		// Unless the listing has failed, no timeline has used the cluster's id. t keeps pointing at
-		// the folder of that id.
+		// Unless the listing failed, no timeline ever used the cluster's id, and t keeps pointing
+		// at the folder of that id.
 		return err
 	}
-	g.moveTo(t, records.NewTimelineID())
+	reg.moveTo(t, records.NewTimelineID())
 	return nil
 }
 
-// FindOwnTimeline returns the one of timelines in which a backup to their place would go on. That
-// is the newest which has a series that the cluster remembers, unless another history has gone on
+// FindOwnTimeline returns the timeline that a backup to the location of timelines would continue.
+// That is the newest one with a series that the cluster remembers, unless another history continued
 // there.
-func (g *Registry) FindOwnTimeline(ctx context.Context, timelines map[wire.ClusterID]contents.FoundTimeline) (own contents.FoundTimeline, found bool) {
-	remembered := g.rememberedSeries(ctx)
+func (reg *Registry) FindOwnTimeline(
+	ctx context.Context,
+	timelines map[wire.ClusterID]contents.FoundTimeline,
+) (own contents.FoundTimeline, found bool) {
+	remembered := reg.rememberedSeries(ctx)
 	for _, timeline := range timelines {
 		isRemembered := slices.ContainsFunc(timeline.Series, func(series uint64) bool { return remembered[series] })
 		if timeline.Began > own.Began && isRemembered {
@@ -82,73 +76,84 @@ func (g *Registry) FindOwnTimeline(ctx context.Context, timelines map[wire.Clust
 		}
 	}
 
-	// If the timeline has a later series, the disks were reverted while they had no backup there.
+	// A later series in the timeline means that the disks were reverted to a time when their backup
+	// was not there.
 	wasUsedSince := !remembered[own.Latest.Series]
 	return own, own.Began != 0 && !wasUsedSince
 }
 
 // rememberedSeries returns the series that the catalog or a reachable node remembers.
-func (g *Registry) rememberedSeries(ctx context.Context) map[uint64]bool {
+func (reg *Registry) rememberedSeries(ctx context.Context) map[uint64]bool {
 	var all []uint64
-	for _, location := range local.LocationsOf(g.Host.View()) {
+	for _, location := range local.LocationsOf(reg.Host.View()) {
 		all = append(all, location.Series)
 	}
-	for _, peer := range historyService.Gather(ctx, g.Host, g.Host.Reached(), HistoryState{}) {
+	for _, peer := range historyService.Gather(ctx, reg.Host, reg.Host.Reached(), HistoryState{}) {
 		all = append(all, peer.Followed...)
 	}
 	return setOf(all)
 }
 
 // moveTo points t at the folder of a timeline.
-func (g *Registry) moveTo(t *local.Target, timeline wire.ClusterID) {
+func (reg *Registry) moveTo(t *local.Target, timeline wire.ClusterID) {
 	t.TimelineID, t.Settings.Timeline = timeline, timeline.String()
-	if timeline == g.Cluster() {
+	if timeline == reg.Cluster() {
 		t.Settings.Timeline = ""
 	}
 }
 
 // Register stores the two objects by which readers find the backup, the marker and the series
 // entry, if they are missing. It reports whether either was missing.
-func (g *Registry) Register(ctx context.Context, t *local.Target) (missing bool, _ error) {
+func (reg *Registry) Register(ctx context.Context, t *local.Target) (missing bool, _ error) {
 	timelines, err := contents.FindTimelines(ctx, t.Bucket)
 	if err != nil {
 		return false, err
 	}
 	var keys []string
 	if !slices.Contains(timelines[t.TimelineID].Series, t.Settings.Series) {
-		at := g.timeForSeries(ctx, t, timelines)
-		entry := records.SeriesEntry{Timeline: t.TimelineID, Cluster: g.Cluster(), Series: t.Settings.Series, Time: at}
+		at := reg.timeForSeries(ctx, t, timelines)
+		entry := records.SeriesEntry{
+			Timeline: t.TimelineID,
+			Cluster:  reg.Cluster(),
+			Series:   t.Settings.Series,
+			Time:     at,
+		}
 		keys = append(keys, entry.Key())
 	}
 	if !timelines[t.TimelineID].HasMarker {
 		keys = append(keys, records.ClusterKey(t.TimelineID))
 	}
 	for _, key := range keys {
-		err = errors.Join(err, t.Bucket.Put(ctx, key, strings.NewReader(g.Host.View().Identity.ClusterName)))
+		err = errors.Join(err, t.Bucket.Put(ctx, key, strings.NewReader(reg.Host.View().Identity.ClusterName)))
 	}
 	return len(keys) > 0, err
 }
 
 // timeForSeries returns the time for a new series entry of t's timeline. These times put the
 // timelines and their series in order. So the result is later than all that may precede the series,
-// even if a clock has been set back since, as at the revert of a virtual machine.
-func (g *Registry) timeForSeries(ctx context.Context, t *local.Target, timelines map[wire.ClusterID]contents.FoundTimeline) int64 {
-	// A slow listing must not hold the backup up, so the times of the objects are best effort.
+// even if a clock was set back since, as by the revert of a virtual machine.
+func (reg *Registry) timeForSeries(
+	ctx context.Context,
+	t *local.Target,
+	timelines map[wire.ClusterID]contents.FoundTimeline,
+) int64 {
+	// A slow listing must not delay the backup, so the times of the objects are best effort.
 	ctx, cancel := context.WithTimeout(ctx, contents.ShipInterval)
 	defer cancel()
 	now := time.Now().UnixMilli()
 	at, isNewTimeline := now, timelines[t.TimelineID].Began == 0
 	for _, timeline := range timelines {
-		if timeline.Cluster == g.Cluster() {
+		if timeline.Cluster == reg.Cluster() {
 			at = max(at, timeline.Latest.Time+1)
 		}
 		if !isNewTimeline {
 			continue
 		}
-		// A timeline of another cluster precedes this one only if it has ended by then (see
-		// lineage).
-		isSetBack := timeline.Cluster == g.Cluster() && timeline.Latest.Time > now
-		isNamesake := timeline.Cluster != g.Cluster() && timeline.Name(ctx, t.Bucket) == g.Host.View().Identity.ClusterName
+		// Readers take a timeline of another cluster for a predecessor only if it ended before this
+		// one began (see contents.FindLineage).
+		isSetBack := timeline.Cluster == reg.Cluster() && timeline.Latest.Time > now
+		isNamesake := timeline.Cluster != reg.Cluster() &&
+			timeline.Name(ctx, t.Bucket) == reg.Host.View().Identity.ClusterName
 		if isSetBack || isNamesake {
 			times, _ := timeline.Times(ctx, t.Bucket)
 			at = max(at, slices.Max(append(times, 0))+1)
@@ -157,51 +162,50 @@ func (g *Registry) timeForSeries(ctx context.Context, t *local.Target, timelines
 	return at
 }
 
-// EnsureRegistered calls register before anything is shipped to t's timeline. It does nothing for a
-// cluster's first timeline. beginTimeline also tries to register the timeline, but the bucket may
-// have been down then. Without the timeline's series entry, a restore would take the previous
-// timeline for the latest. If the entry is lost afterwards, the periodic audit of the bucket
-// notices.
-func (g *Registry) EnsureRegistered(ctx context.Context, t *local.Target) (err error) {
+// EnsureRegistered calls Register before anything is uploaded to t's timeline, unless that is the
+// cluster's first. beginTimeline also tries to register the timeline, but the bucket may have been
+// down then. Without the series entry, a restore would take the previous timeline for the latest.
+// If the entry is lost later, the periodic audit notices.
+func (reg *Registry) EnsureRegistered(ctx context.Context, t *local.Target) (err error) {
 	if t.Registered || t.Settings.Timeline == "" {
 		return nil
 	}
-	// If anything has been shipped to this timeline, it was registered before that.
-	if _, shipped := g.positions.All(); len(shipped) == 0 {
+	// If anything was uploaded to this timeline, it was registered before that.
+	if _, shipped := reg.positions.All(); len(shipped) == 0 {
 		ctx, cancel := context.WithTimeout(ctx, local.ProbeTimeout)
 		defer cancel()
-		_, err = g.Register(ctx, t)
+		_, err = reg.Register(ctx, t)
 	}
 	t.Registered = err == nil
 	return err
 }
 
-// beginTimeline continues the backup in a new timeline, whose id is next. It is called when the
-// present folder, that of t, may hold writes that the cluster has lost. The old folder is kept, so
-// those writes are not overwritten.
-func (g *Registry) beginTimeline(ctx context.Context, t local.Target, next wire.ClusterID) error {
+// beginTimeline continues the backup in a new timeline, whose id is next. It is called when t's
+// folder may hold writes that the cluster lost. The old folder is kept, so those writes are not
+// overwritten.
+func (reg *Registry) beginTimeline(ctx context.Context, t local.Target, next wire.ClusterID) error {
 	ctx, cancel := context.WithTimeout(ctx, local.ProbeTimeout)
 	defer cancel()
-	// Do nothing if the backup's settings
-	// have changed meanwhile.
-	if err := inside.CatchUp(ctx, g.Host, catalogsync.ModeOf(ctx)); err != nil || !g.Host.View().Backup().Equal(t.Settings) {
+	// Do nothing if the backup's settings changed meanwhile.
+	err := inside.CatchUp(ctx, reg.Host, catalogsync.ModeOf(ctx))
+	if err != nil || !reg.Host.View().Backup().Equal(t.Settings) {
 		return err
 	}
 
 	left := t.TimelineID
-	g.moveTo(&t, next)
+	reg.moveTo(&t, next)
 	t.Settings.Series = local.NewSeries()
 	t.Settings.Continues = 0
-	if err := inside.Admin(g.Host).SetBackup(ctx, t.Settings); err != nil {
+	if err := inside.Admin(reg.Host).SetBackup(ctx, t.Settings); err != nil {
 		return err
 	}
 
-	g.Log.Warn("the backup starts a new timeline, and keeps the earlier one", "life", t.Settings.Timeline)
-	_, err := g.Register(ctx, &t) // If this fails, ensureRegistered does it later.
-	// If group 0 was ever recovered, put a note into the old folder. It says that the cluster has
-	// left that folder, and names the epoch of the last recovery (see reconcile.go).
-	if r := g.Host.View().Recovery(); err == nil && r.Epoch != 0 {
-		err = t.Bucket.Put(ctx, records.LeftKey(left, r.Epoch), strings.NewReader(contents.FormatTime(time.Now().UnixMilli())))
+	reg.Log.Warn("the backup starts a new timeline, and keeps the earlier one", "life", t.Settings.Timeline)
+	_, err = reg.Register(ctx, &t) // If this fails, EnsureRegistered does it later.
+	// If group 0 was ever recovered, put a note into the old folder. It says that the cluster left
+	// that folder, and names the epoch of the last recovery (see reconciler.go).
+	if r := reg.Host.View().Recovery(); err == nil && r.Epoch != 0 {
+		err = t.Bucket.Put(ctx, records.LeftKey(left, r.Epoch), local.MarkerContent())
 	}
 	return err
 }

@@ -20,10 +20,10 @@ import (
 	"flotilla/server/internal/kvgroup"
 )
 
-// RestoreGroup replaces a group of kv that has lost its quorum by a new group, which starts from
-// the last snapshot in the backup. It refuses if a surviving replica is at least as up to date as
-// that snapshot, or if the group has changed since the restore was planned. A node has no private
-// key, so for an encrypted backup it needs the result of Reader.GroupKey.
+// RestoreGroup replaces a group of kv that lost its quorum by a new group, which starts from the
+// last snapshot in the backup. It refuses if a surviving replica is at least as up to date as that
+// snapshot, or if the group changed since the restore was planned. Nodes hold no private key, so
+// for an encrypted backup q must carry the key of that snapshot.
 func (h *RecoveryHandler) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor wire.GroupID, err error) {
 	id := q.Group
 	refusal := func(why any) error {
@@ -44,11 +44,10 @@ func (h *RecoveryHandler) RestoreGroup(ctx context.Context, q ops.SavedGroup) (s
 		return 0, err
 	}
 
-	// Compare the backup with the members that can still be reached. Ahead says that the backup has
-	// more than they do.
+	// Compare the backup with the members that can still be reached.
 	compared, copies, err := h.comparer.compare(ctx, q.From, []survivors{{group: id, nodes: h.ReachedMembers(&g)}})
 	if err != nil || !copies[id].Ahead {
-		return 0, refusal(cmp.Or(err, errors.New("the backup has no more of it than the survivors")))
+		return 0, refusal(cmp.Or(err, errors.New("the backup is not ahead of the surviving replicas")))
 	}
 
 	target, err := h.Open(compared.settings)
@@ -57,7 +56,7 @@ func (h *RecoveryHandler) RestoreGroup(ctx context.Context, q ops.SavedGroup) (s
 	}
 	defer target.Close()
 
-	// A timeline is one history of the cluster in the bucket. Read from the one that has the copy.
+	// Read from the timeline that contains the copy.
 	timeline, _ := records.ParseID(copies[id].Timeline)
 	r := contents.NewReader(target.Bucket, timeline)
 	if len(q.FileKey) > 0 {
@@ -66,7 +65,7 @@ func (h *RecoveryHandler) RestoreGroup(ctx context.Context, q ops.SavedGroup) (s
 
 	var newest contents.Piece
 	err = r.Consult(ctx, contents.AboutGroups, func(a *contents.Account) error {
-		// A snapshot that falls short of the compared copy may have less than the survivors.
+		// A snapshot that ends before the compared copy may be older than the survivors.
 		a.Marks.Add(records.Watermark{Group: id, To: copies[id].Index})
 		snapshots := a.SnapshotsOf(ctx, id)
 		if len(snapshots) == 0 {
@@ -101,7 +100,7 @@ func (h *RecoveryHandler) RestoreGroup(ctx context.Context, q ops.SavedGroup) (s
 			},
 			Confirm: confirm,
 		})
-		return context.Canceled // Skip the checksum: the import has verified its input.
+		return context.Canceled // Skip the checksum: the import verified its input.
 	})
 	if successor == 0 && restoreErr == nil {
 		return 0, refusal(err)

@@ -18,29 +18,23 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// This file decides whether a replica that survived the loss of its quorum has every write that the
-// backup has (internal/host/recovery/DESIGN.md#comparing-with-the-backup). If no survivor does, a
+// This file decides whether a replica that survived the loss of its quorum contains every write in
+// the backup (internal/host/recovery/DESIGN.md#comparing-with-the-backup). If no survivor does, a
 // recovery from the survivors would lose writes.
 //
 // Indexes alone cannot tell. Everything in the backup was committed, but a log that reaches the
 // same index may hold other entries, because a deposed leader keeps entries that no other node
 // received. Conversely, a log whose commit index is lower usually does hold the writes, because a
-// replica forgets its commit index in a crash.
-//
-// So the entries themselves are compared. It is enough to compare the backup's last entry, because
-// two Raft logs with the same entry also agree on all earlier ones. An entry is identified by its
-// records.ParentHash, the hash of its last command's index, term and data.
-//
-// The backup stores a group in pieces: runs of commands (changes), full copies of a keyspace
-// (bases), and snapshots of other groups. A piece ends at the log index To, and at the time Last.
+// replica forgets its commit index in a crash. So the commands themselves are compared (see
+// lastcommand.go).
 
 // entriesService asks a node to describe one entry in the log of each of several groups.
 var entriesService = peerrpc.NewService(
 	"backup.entries", peerrpc.Record[logEntries](&local.Codec), peerrpc.Record[logEntries](&local.Codec),
 )
 
-// logEntries is the request and the reply of entriesService. A reply leaves out a group if the node
-// has no replica of it.
+// logEntries is the request and the reply of entriesService. A reply omits the groups that the node
+// does not host.
 type logEntries struct{ Of []logEntry }
 
 // logEntry describes the entry at Index in a group's log, and the end of that log. A request sets
@@ -52,8 +46,8 @@ type logEntry struct {
 	Commit, Last flotilla.Index
 	LastTerm     flotilla.Term
 	// Hash is the records.ParentHash of the entry's last command, and Time is the time in that
-	// command. Both are zero if the entry has no command. They are also zero if the entry is known
-	// to be committed, in which case they are not needed.
+	// command. Both are zero for an empty entry. They are also zero if the entry is known to be
+	// committed, in which case they are not needed.
 	Hash [16]byte
 	Time int64
 }
@@ -107,8 +101,7 @@ func (s *logService) serveEntries(_ context.Context, _ flotilla.NodeID, q logEnt
 }
 
 // backupEnd is the end of one group's history in the backup, to be checked against the group's
-// surviving replicas. The embedded survivors names the group and the nodes of those replicas, and
-// reader reads the backup. Unless a survivor's log holds that end, the backup is ahead of the
+// surviving replicas. Unless a survivor's log contains that end, the backup is ahead of the
 // survivors.
 type backupEnd struct {
 	survivors
@@ -118,14 +111,13 @@ type backupEnd struct {
 	last        contents.Piece
 	shippedUpTo flotilla.Index
 
-	// logs has the survivors' answers. held is the result: one of the logs has all writes.
+	// logs holds the survivors' answers. held is the result: one of the logs contains all writes.
 	logs []logEntry
 	held bool
 }
 
-// findInSurvivorLogs checks, for each of the ends, whether some survivor's log has every write that
-// the backup has. It stores the result in the end's field held. It asks each node about many groups
-// in one call, at most perGossip of them.
+// findInSurvivorLogs sets the field held of each of the ends. It asks each node about up to
+// progress.PerGossip groups in one call.
 func (cr *Comparer) findInSurvivorLogs(ctx context.Context, ends []*backupEnd) error {
 	asked := map[flotilla.NodeID][]logEntry{}
 	byGroup := map[flotilla.GroupID]*backupEnd{}
@@ -168,18 +160,19 @@ func (cr *Comparer) findInSurvivorLogs(ctx context.Context, ends []*backupEnd) e
 // describeLogs asks a node to describe the given entries of its logs.
 func (cr *Comparer) describeLogs(ctx context.Context, node flotilla.NodeID, entries []logEntry) ([]logEntry, error) {
 	reply, err := entriesService.Call(ctx, cr.Host, node, logEntries{entries})
-	// The error CodeStaleEpoch means that group 0 has just got a new leader, which has raised the
-	// cluster's epoch. Try again until this node has caught up with that.
+	// CodeStaleEpoch means that group 0 just elected a leader, which raised the cluster's epoch.
+	// Retry until this node catches up with that.
 	for flotilla.CodeOf(err) == wire.CodeStaleEpoch && syncutil.Sleep(ctx, local.PollInterval) == nil {
 		reply, err = entriesService.Call(ctx, cr.Host, node, logEntries{entries})
 	}
 	if err != nil {
-		return nil, fmt.Errorf("node %d does not say what its logs have: %w", node, err)
+		return nil, fmt.Errorf("ask node %d about its logs: %w", node, err)
 	}
 	return reply.Of, nil
 }
 
-// isHeldBy reports whether a log is known to have every write that the backup has of its group.
+// isHeldBy reports whether a log is known to contain every write that the backup stores of its
+// group.
 func (c *backupEnd) isHeldBy(ctx context.Context, log logEntry) bool {
 	if log.Last < c.shippedUpTo {
 		return false
@@ -194,17 +187,17 @@ func (c *backupEnd) isHeldBy(ctx context.Context, log logEntry) bool {
 
 	switch {
 	case log.Commit >= c.last.To:
-		// The survivor has committed the backup's last index, and committed entries are the same
+		// The survivor committed the backup's last index, and committed entries are the same
 		// everywhere.
 		return true
 	case log.Hash == records.ParentHash{}:
-		// The survivor's entry at that index has no command, or could not be read.
+		// The survivor's entry at that index is empty, or could not be read.
 		return false
 	case log.Commit+1 == c.last.To:
 		// The backup's last entry and the survivor's entry at that index both hold commands, and
 		// follow the same committed entry. A new term begins with an empty entry, so neither begins
-		// a term, and both have the term of that committed entry. Entries with the same index and
-		// term are the same.
+		// a term, and both belong to the term of that committed entry. Entries with the same index
+		// and term are the same.
 		return true
 	}
 

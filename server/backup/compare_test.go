@@ -197,7 +197,7 @@ func TestTimelinesWithForksAreListedConcurrently(t *testing.T) {
 			s := c.nodes[1]
 			compared := &timeline.Comparison{View: s.Host.View()}
 			for i := range timelines {
-				compared.Timelines = append(compared.Timelines, &timeline.TimelineEnds{
+				compared.Timelines = append(compared.Timelines, &timeline.Ends{
 					Reader:  to.Reader(),
 					Earlier: i > 0,
 					Forks:   []catalog.Fork{{Epoch: wire.MaxNumber}},

@@ -61,7 +61,7 @@ func (c *cluster) ignoreMarkers() {
 		s.Gate.Turn <- struct{}{}
 		// A node that has not uploaded anything yet would list the markers once.
 		view := s.Host.View()
-		s.Gate.Location = local.BackupLocationOf(view.Backup())
+		s.Gate.Location = local.FolderOf(view.Backup())
 		s.Gate.Members = timeline.MembersOf(view)
 		s.Gate.CheckedAt = time.Now().Add(time.Hour)
 		<-s.Gate.Turn

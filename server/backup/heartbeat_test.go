@@ -184,7 +184,7 @@ func TestDamagedHeartbeatIsNamedAndKept(t *testing.T) {
 		_, ofPurge := c.reader().HasWriter(t.Context(), func() (bool, error) { return false, nil })
 		for guard, says := range map[string]any{
 			"the uploads":       s.WorkErrors.First(local.WorkShipping),
-			"the finding":       s.Heartbeats.HeartbeatFindings(),
+			"the finding":       s.Heartbeats.Findings(),
 			"the configuration": s.Configurer.Configure(t.Context(), catalog.Backup{To: c.source.URL}),
 			"a recovery":        shown.Error,
 			"a purge":           ofPurge,

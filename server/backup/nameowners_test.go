@@ -133,10 +133,10 @@ func TestSwapThatTheCatalogLacksIsFound(t *testing.T) {
 		want := c.putAndShip(successor, "later")
 
 		to := c.openTarget()
-		ends := &timeline.TimelineEnds{Reader: to.Reader(), ByName: map[string][]contents.GroupEnd{}}
+		ends := &timeline.Ends{Reader: to.Reader(), ByName: map[string][]contents.GroupEnd{}}
 		ends.Forks = []catalog.Fork{{Shared: before.Applied, FirstFree: wire.MaxNumber}}
 		check(t, ends.List(t.Context(), before, nil))
-		lost := (&timeline.Comparison{View: before, Timelines: []*timeline.TimelineEnds{ends}}).LostKeyspaces()
+		lost := (&timeline.Comparison{View: before, Timelines: []*timeline.Ends{ends}}).LostKeyspaces()
 		if len(lost) != 1 || lost[0].Group != successor {
 			t.Errorf("a recovery finds %+v, want group %d", lost, successor)
 		}

@@ -8,9 +8,9 @@ import (
 	"flotilla/server/backup/internal/contents"
 )
 
-// BackupLocation identifies the folder of one timeline at one location. timeline is empty for the
+// Folder identifies the folder of one timeline at one location. timeline is empty for the
 // folder that is named after the cluster's id.
-type BackupLocation struct{ Location, timeline string }
+type Folder struct{ Location, timeline string }
 
 // Defaults and limits of two settings. Keep is the retention, which is how far back a restore can
 // go. Every is the longest interval between saves, catalog.Backup.EverySeconds.
@@ -39,9 +39,9 @@ func LocationsOf(view *catalog.View) (locations []catalog.Backup) {
 	return append(locations, view.Backup())
 }
 
-// BackupLocationOf returns the folder that the settings b name.
-func BackupLocationOf(b catalog.Backup) BackupLocation {
-	return BackupLocation{contents.BucketLocationOf(b).Canonical(), b.Timeline}
+// FolderOf returns the folder that the settings b name.
+func FolderOf(b catalog.Backup) Folder {
+	return Folder{contents.BucketLocationOf(b).Canonical(), b.Timeline}
 }
 
 // NewSeries returns a random id for a series. The id is 63 bits long, and its lowest bit is set so

@@ -15,7 +15,7 @@ import (
 // staysInFolder reports whether the settings now use the same folder as the settings was.
 func staysInFolder(was, now catalog.Backup) bool {
 	continues := now.Continues != 0 && now.Continues == was.Series
-	return continues || (!was.IsZero() && local.BackupLocationOf(was) == local.BackupLocationOf(now))
+	return continues || (!was.IsZero() && local.FolderOf(was) == local.FolderOf(now))
 }
 
 // rekey begins a series in which the keyspaces keep their positions, but need a new base. The other

@@ -179,7 +179,7 @@ func (c *configurer) takeLocation(ctx context.Context, t *local.Target, was cata
 		return err
 	}
 
-	if local.BackupLocationOf(t.Settings) != local.BackupLocationOf(was) {
+	if local.FolderOf(t.Settings) != local.FolderOf(was) {
 		if err := c.registry.ChooseFolder(ctx, t); err != nil {
 			return err
 		}

@@ -206,7 +206,7 @@ func (rp *reporter) Findings() (list []protocol.Finding) {
 	}
 
 	list = append(list, rp.deletions.findings(rp.Host.View())...)
-	list = append(list, rp.heartbeats.HeartbeatFindings()...)
+	list = append(list, rp.heartbeats.Findings()...)
 
 	if text, next, found := rp.audits.LifecycleWarning(); found {
 		warn(findings.BackupLifecycle, text, next)
@@ -252,7 +252,7 @@ func (rp *reporter) Collectors() []prometheus.Collector {
 			return oneIf[rp.WorkErrors.Any()]
 		}),
 		gauge("unguarded", "1 while this node leads group 0 and has stored no heartbeat in the backup for 25 seconds.",
-			func() float64 { return oneIf[rp.heartbeats.HeartbeatFailure() != nil] }),
+			func() float64 { return oneIf[rp.heartbeats.Failure() != nil] }),
 		gauge("incomplete",
 			"Keyspaces and other groups whose newest state was missing from the bucket at the last audit, "+
 				"at the leader of group 0.",

@@ -197,13 +197,13 @@ func (cr *Comparer) listTimelines(
 	}
 
 	for i, id := range ids {
-		c.Timelines = append(c.Timelines, &TimelineEnds{
+		c.Timelines = append(c.Timelines, &Ends{
 			Reader:  contents.NewReader(t.Bucket, id),
 			Earlier: i > 0 || c.elsewhere,
 			ByName:  map[string][]contents.GroupEnd{},
 		})
 	}
-	err := eachTimelineConcurrently(ctx, c.Timelines, func(ctx context.Context, timeline *TimelineEnds) error {
+	err := eachTimelineConcurrently(ctx, c.Timelines, func(ctx context.Context, timeline *Ends) error {
 		return timeline.findForksToCheck(ctx, forks)
 	})
 	if err != nil {
@@ -223,8 +223,8 @@ func (cr *Comparer) listTimelines(
 // Timelines share neither a Reader nor a folder, so their requests need no order.
 func eachTimelineConcurrently(
 	ctx context.Context,
-	timelines []*TimelineEnds,
-	do func(context.Context, *TimelineEnds) error,
+	timelines []*Ends,
+	do func(context.Context, *Ends) error,
 ) error {
 	running, ctx := errgroup.WithContext(ctx)
 	running.SetLimit(timelinesAtOnce)
@@ -242,7 +242,7 @@ func eachTimelineConcurrently(
 // concurrently. Any other timeline is listed only for the groups that were not found in a newer
 // one.
 func (cr *Comparer) ListNeededTimelines(ctx context.Context, c *Comparison, groups []survivors) error {
-	list := func(ctx context.Context, timeline *TimelineEnds) error {
+	list := func(ctx context.Context, timeline *Ends) error {
 		if len(groups) == 0 && len(timeline.Forks) == 0 {
 			return nil
 		}
@@ -256,7 +256,7 @@ func (cr *Comparer) ListNeededTimelines(ctx context.Context, c *Comparison, grou
 		}
 		return timeline.List(ctx, c.View, groups)
 	}
-	dependsOnNewer := func(timeline *TimelineEnds) bool {
+	dependsOnNewer := func(timeline *Ends) bool {
 		return timeline != c.Timelines[0] && len(timeline.Forks) == 0
 	}
 	independent := slices.DeleteFunc(slices.Clone(c.Timelines), dependsOnNewer)

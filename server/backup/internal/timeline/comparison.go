@@ -36,8 +36,8 @@ const (
 	timelinesAtOnce = 4
 )
 
-// TimelineEnds records where each group's history ends in one timeline.
-type TimelineEnds struct {
+// Ends records where each group's history ends in one timeline.
+type Ends struct {
 	*contents.Reader
 	// Earlier is false for the present timeline.
 	Earlier bool
@@ -72,7 +72,7 @@ func (s survivors) hasOutlived(view *catalog.View, end contents.GroupEnd) bool {
 type Comparison struct {
 	View *catalog.View
 	// Timelines begins with the present timeline, followed by the earlier ones, newest first.
-	Timelines []*TimelineEnds
+	Timelines []*Ends
 	// shipped holds each group's position, as this node knew it before the listing.
 	shipped map[wire.GroupID]progress.Position
 	// settings name the location that was listed. elsewhere is true if that is not the cluster's
@@ -83,7 +83,7 @@ type Comparison struct {
 }
 
 // findForksToCheck sets Forks to the forks against which the timeline must still be checked.
-func (te *TimelineEnds) findForksToCheck(ctx context.Context, forks []catalog.Fork) error {
+func (te *Ends) findForksToCheck(ctx context.Context, forks []catalog.Fork) error {
 	unchecked, settled, err := uncheckedForks(ctx, te.Bucket, te.TimelineID, forks)
 	// An operator can declare the differences between a timeline and the catalog settled (see
 	// RecoveryHandler.Settle). Its forks then need no check.
@@ -95,7 +95,7 @@ func (te *TimelineEnds) findForksToCheck(ctx context.Context, forks []catalog.Fo
 
 // List fills ByName. If the groups are few and there are no forks to check, it lists only those
 // groups' folders. Otherwise it lists all keyspaces.
-func (te *TimelineEnds) List(ctx context.Context, view *catalog.View, groups []survivors) error {
+func (te *Ends) List(ctx context.Context, view *catalog.View, groups []survivors) error {
 	a, err := te.ReadAccount(ctx, contents.AboutGroups)
 	if err != nil {
 		return err
@@ -156,7 +156,7 @@ func (s survivors) formerName(view *catalog.View) string {
 
 // endOf returns the end of a group's history in this timeline. If a lost catalog change gave the
 // group's name to a successor, it returns the end of the successor's history instead.
-func (te *TimelineEnds) endOf(view *catalog.View, group survivors) (contents.GroupEnd, bool) {
+func (te *Ends) endOf(view *catalog.View, group survivors) (contents.GroupEnd, bool) {
 	name := group.shippedName(view)
 	end, lost := te.lostKeyspace(view, name)
 	if lost && name == group.name && end.Last.Group != group.group && !group.hasOutlived(view, end) {
@@ -169,7 +169,7 @@ func (te *TimelineEnds) endOf(view *catalog.View, group survivors) (contents.Gro
 }
 
 // ownEnd returns the end of the history that this timeline stores for the group itself under name.
-func (te *TimelineEnds) ownEnd(name string, group wire.GroupID) (contents.GroupEnd, bool) {
+func (te *Ends) ownEnd(name string, group wire.GroupID) (contents.GroupEnd, bool) {
 	i := slices.IndexFunc(te.ByName[name], func(end contents.GroupEnd) bool {
 		return end.Last.Group == group
 	})
@@ -182,7 +182,7 @@ func (te *TimelineEnds) ownEnd(name string, group wire.GroupID) (contents.GroupE
 // lostKeyspace returns the end of the timeline's newest keyspace with that name. It also reports
 // whether that keyspace got the name through a change that the catalog lost. Such a keyspace is not
 // deleted, and is newer than the name's owner in view.
-func (te *TimelineEnds) lostKeyspace(view *catalog.View, name string) (contents.GroupEnd, bool) {
+func (te *Ends) lostKeyspace(view *catalog.View, name string) (contents.GroupEnd, bool) {
 	// A keyspace that view shows as a former owner owned the name before any lost keyspace did,
 	// whatever the time of its base.
 	ends := slices.DeleteFunc(slices.Clone(te.ByName[name]), func(end contents.GroupEnd) bool {
@@ -203,14 +203,14 @@ func (te *TimelineEnds) lostKeyspace(view *catalog.View, name string) (contents.
 
 // isLost reports whether the piece with the extent e may stem from a catalog change that a recovery
 // lost.
-func (te *TimelineEnds) isLost(view *catalog.View, e records.Extent) bool {
+func (te *Ends) isLost(view *catalog.View, e records.Extent) bool {
 	return slices.ContainsFunc(te.Forks, func(f catalog.Fork) bool {
 		return lostAt(f, view, e) != ""
 	})
 }
 
 // copyOf describes a group's end for the operator's client.
-func (te *TimelineEnds) copyOf(end contents.GroupEnd) ops.BackupCopy {
+func (te *Ends) copyOf(end contents.GroupEnd) ops.BackupCopy {
 	c := ops.BackupCopy{
 		Index:    end.Last.To,
 		Timeline: te.Timeline(),
@@ -287,7 +287,7 @@ func (c *Comparison) laterCatalogs() (timelines []string) {
 // copyIn returns the copy of the group lost that one timeline stores, or should store, and the last
 // piece of that copy. exists is false if the timeline certainly never contained the group.
 func (c *Comparison) copyIn(
-	timeline *TimelineEnds,
+	timeline *Ends,
 	lost survivors,
 ) (found ops.BackupCopy, last contents.Piece, exists bool) {
 	end, has := timeline.endOf(c.View, lost)

@@ -60,7 +60,7 @@ type ForkDetector struct {
 
 	Mu sync.Mutex
 	// location identifies the folder that the fields below describe.
-	location local.BackupLocation
+	location local.Folder
 	// startedAt is when the node began to use that location, or last saw the clock jump.
 	// clockCheckedAt is when it last checked for a jump.
 	startedAt, clockCheckedAt time.Time
@@ -80,8 +80,8 @@ type ForkDetector struct {
 func (d *ForkDetector) Lock() catalog.Backup {
 	d.Mu.Lock()
 	b, now := d.Host.View().Backup(), time.Now()
-	if local.BackupLocationOf(b) != d.location {
-		d.location = local.BackupLocationOf(b)
+	if local.FolderOf(b) != d.location {
+		d.location = local.FolderOf(b)
 		d.fork = ""
 		d.clockCheckedAt = time.Time{}
 	}
@@ -101,7 +101,7 @@ func (d *ForkDetector) Lock() catalog.Backup {
 func (d *ForkDetector) forgetListing(t *local.Target) {
 	d.Lock()
 	defer d.Mu.Unlock()
-	if d.location == local.BackupLocationOf(t.Settings) {
+	if d.location == local.FolderOf(t.Settings) {
 		d.listedAt = time.Time{}
 		clear(d.Unverified)
 	}

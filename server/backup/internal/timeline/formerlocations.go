@@ -46,7 +46,7 @@ func (l *FormerLocations) visitFormerLocations() {
 		// The newest come first, because their records know which of the older ones are done.
 		for i, former := range slices.Backward(locations[:len(locations)-1]) {
 			record := l.missingWrites.shown.Load() // It is nil unless this node leads group 0.
-			if record == nil || l.missingWrites.shownFor.Load() != local.BackupLocationOf(present) {
+			if record == nil || l.missingWrites.shownFor.Load() != local.FolderOf(present) {
 				break
 			}
 			v := record.visitOf(former.Series)

@@ -39,7 +39,7 @@ type Gate struct {
 	Turn chan struct{}
 	// Location is the folder whose markers were last listed, and Members are the cluster's nodes at
 	// that time.
-	Location local.BackupLocation
+	Location local.Folder
 	Members  []wire.NodeID
 	// CheckedAt is when the last check began. listedAt is when the last check that listed the
 	// markers began.
@@ -80,7 +80,7 @@ func (g *Gate) checkStillMember(ctx context.Context, t *local.Target) error {
 	}
 
 	view, now := g.Host.View(), time.Now()
-	location, members := local.BackupLocationOf(t.Settings), MembersOf(view)
+	location, members := local.FolderOf(t.Settings), MembersOf(view)
 	wasListed := g.Location == location && slices.Equal(g.Members, members)
 	// The monotonic clock may stand still while a virtual machine is paused, so ask both clocks.
 	age := max(now.Sub(g.CheckedAt), now.Round(0).Sub(g.CheckedAt))

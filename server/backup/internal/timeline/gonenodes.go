@@ -53,7 +53,7 @@ type GoneNodes struct {
 // goneMarkers records that the folder at location contains a marker for each of nodes. It does not
 // change once it is published.
 type goneMarkers struct {
-	location local.BackupLocation
+	location local.Folder
 	nodes    []wire.NodeID
 	// lastPack holds the records.GoneMarker.LastPack of each node.
 	lastPack map[wire.NodeID]int64
@@ -64,7 +64,7 @@ type goneMarkers struct {
 // It makes requests only the first time for a folder and a set of nodes.
 func (g *GoneNodes) markGone(ctx context.Context, t *local.Target) (*goneMarkers, error) {
 	markers := &goneMarkers{
-		location: local.BackupLocationOf(t.Settings),
+		location: local.FolderOf(t.Settings),
 		nodes:    g.Host.View().Recovery().Gone,
 		lastPack: map[wire.NodeID]int64{},
 		ReadAt:   time.Now(),

@@ -57,10 +57,10 @@ func (s *silence) record(err error) {
 	}
 }
 
-// HeartbeatFailure returns why this node stored no beat during the last contents.HeartbeatLapse. It
+// Failure returns why this node stored no beat during the last contents.HeartbeatLapse. It
 // returns nil if the node stored one, or need not. It judges by the time, so that it also notices a
 // request that hangs.
-func (h *Heartbeats) HeartbeatFailure() error {
+func (h *Heartbeats) Failure() error {
 	if !h.Leads(wire.MetadataGroup) {
 		return nil
 	}
@@ -73,9 +73,9 @@ func (h *Heartbeats) HeartbeatFailure() error {
 	return cmp.Or(quiet.cause, errBeatStalls)
 }
 
-// HeartbeatFindings returns the warning for status while the heartbeat cannot be stored.
-func (h *Heartbeats) HeartbeatFindings() []protocol.Finding {
-	err := h.HeartbeatFailure()
+// Findings returns the warning for status while the heartbeat cannot be stored.
+func (h *Heartbeats) Findings() []protocol.Finding {
+	err := h.Failure()
 	if err == nil {
 		return nil
 	}
@@ -97,7 +97,7 @@ func (h *Heartbeats) heartbeatNeeds() string {
 
 // logFailure logs when a failure of the heartbeat begins and when it ends.
 func (h *heartbeatSender) logFailure() {
-	err := h.heartbeats.HeartbeatFailure()
+	err := h.heartbeats.Failure()
 	switch {
 	case err != nil && !h.isFailing:
 		h.Log.Warn("the backup's heartbeat cannot be stored", "error", err)

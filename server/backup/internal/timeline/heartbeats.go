@@ -89,7 +89,7 @@ func (h *Heartbeats) loadHeartbeats() {
 func HeartbeatNameOf(t *local.Target) string { return heartbeatName(t.Cluster, t.Settings) }
 
 func heartbeatName(cluster wire.ClusterID, settings catalog.Backup) string {
-	return records.HeartbeatKey(cluster, 0) + " at " + local.BackupLocationOf(settings).Location
+	return records.HeartbeatKey(cluster, 0) + " at " + local.FolderOf(settings).Location
 }
 
 // exclusions returns the sorted names of the heartbeats that exclude this node until an operator

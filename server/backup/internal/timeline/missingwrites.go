@@ -49,7 +49,7 @@ type MissingWrites struct {
 	search     *lossSearch
 
 	// shown is the record for readers, or nil. A record never changes once it is stored here.
-	// shownFor is the local.BackupLocation to which it belongs.
+	// shownFor is the local.Folder to which it belongs.
 	shown    atomic.Pointer[missingWritesRecord]
 	shownFor atomic.Value
 
@@ -77,7 +77,7 @@ func (w *MissingWrites) lock(ctx context.Context) (unlock func(), _ error) {
 
 // isCurrentFor reports whether the record is current, and belongs to the folder that settings name.
 func (w *MissingWrites) isCurrentFor(settings catalog.Backup) bool {
-	return w.isCurrent && local.BackupLocationOf(w.settings) == local.BackupLocationOf(settings)
+	return w.isCurrent && local.FolderOf(w.settings) == local.FolderOf(settings)
 }
 
 func (w *MissingWrites) isRelistDue() bool {
@@ -182,7 +182,7 @@ func (w *MissingWrites) reviewMissingWrites(
 	// loss. But a loss counts as settled only once that is stored.
 	if err == nil || !mustBeStored {
 		w.shown.Store(&next)
-		w.shownFor.Store(local.BackupLocationOf(settings))
+		w.shownFor.Store(local.FolderOf(settings))
 		w.record, w.settings, w.isCurrent = next, settings, err == nil
 	}
 	if err != nil {

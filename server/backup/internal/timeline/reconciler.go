@@ -34,12 +34,12 @@ import (
 // reconciliation records that the folder at location was checked against a recovery, and agrees
 // with it. index identifies the recovery by its index in the log of group 0.
 type reconciliation struct {
-	location local.BackupLocation
+	location local.Folder
 	index    wire.Index
 }
 
 func reconciliationOf(view *catalog.View) reconciliation {
-	return reconciliation{local.BackupLocationOf(view.Backup()), view.Recovery().Index}
+	return reconciliation{local.FolderOf(view.Backup()), view.Recovery().Index}
 }
 
 // Reconciler checks the folder against a recovered catalog.

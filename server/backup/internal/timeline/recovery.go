@@ -188,7 +188,7 @@ func (h *RecoveryHandler) PrepareRecovery(
 	// beginTimeline may fail at the bucket after it changed the catalog. That must not block the
 	// recovery, so only check whether the catalog names the new timeline.
 	err = h.registry.beginTimeline(ctx, *t.WithCheck(h.heartbeats.awaitFolder), records.NextTimelineID(t.TimelineID))
-	if local.BackupLocationOf(h.Host.View().Backup()) == local.BackupLocationOf(settings) {
+	if local.FolderOf(h.Host.View().Backup()) == local.FolderOf(settings) {
 		return false, refusal(cmp.Or(err, errors.New("its settings just changed")))
 	}
 	return true, nil

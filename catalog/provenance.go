@@ -134,16 +134,6 @@ func (s *pendingView) markUntraced(g *Group) bool {
 	return true
 }
 
-// markAllUntraced is for a catalog that comes from below upgrade level 10, where a copy looks like
-// any other keyspace.
-func (s *pendingView) markAllUntraced() {
-	for i := range s.Groups {
-		if g := s.Groups[i]; s.markUntraced(&g) {
-			s.putGroup(g)
-		}
-	}
-}
-
 // Sources returns Group.CopyOf for a keyspace of the tenant own that has the sources earlier, and
 // gets the data of p. It is exported for flotilla's own packages.
 func (p Provenance) Sources(earlier []uint64, own uint64) []uint64 {

@@ -9,19 +9,12 @@ import (
 )
 
 func TestOnlyDataOfUnknownOriginIsUntraced(t *testing.T) {
-	c, _ := atLevel(t, level.Version09)
+	c, path := atLevel(t, level.Version11)
 	bring := func(name string, p Provenance) {
 		id := c.View().NextGroupID()
 		begin := BeginImport{Kind: KeyspaceKind, Node: 1, Token: uint64(id), Name: name, Provenance: p}
 		wantOutcomes(t, apply(t, c, 1, begin, EndImport{ID: id, Token: uint64(id), Made: true}), Done, Done)
 	}
-	wantOutcomes(t, apply(t, c, 1, keyspace("old")), Done)
-	raised := c.View().raisedCopy(level.Version11)
-	if g, _ := raised.FindGroup(rowOf(c, "old").ID); g.UntracedAt != g.ID {
-		t.Errorf("a keyspace from level 9 is untraced at %d", g.UntracedAt)
-	}
-
-	c, path := atLevel(t, level.Version11)
 	wantOutcomes(t, apply(t, c, 1, keyspace("created")), Done)
 	bring("imported", Provenance{})
 	bring("follower", Provenance{Follows: true})

@@ -24,9 +24,6 @@ func (s *pendingView) raiseTo(to Level) {
 	if passes(level.Version11) {
 		s.migrateToTraces()
 	}
-	if passes(level.Version10) && passes(level.Version11) {
-		s.markAllUntraced()
-	}
 }
 
 // raisedCopy returns a copy of a saved catalog that has at least the level to, and whose Groups may

@@ -17,6 +17,7 @@ import (
 	"flotilla/internal/admin/ops"
 	testprobe "flotilla/internal/host/probe"
 	"flotilla/raft/wire"
+	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/contents"
 	"flotilla/server/backup/internal/records"
@@ -24,30 +25,30 @@ import (
 )
 
 // readers are the ways to read the latest state of the backup. Each fails if it finds a loss.
-var readers = map[string]func(ctx context.Context, r *contents.Reader, g wire.GroupID) error{
-	"verify": func(ctx context.Context, r *contents.Reader, _ wire.GroupID) (faults error) {
+var readers = map[string]func(ctx context.Context, r *backup.Reader, g wire.GroupID) error{
+	"verify": func(ctx context.Context, r *backup.Reader, _ wire.GroupID) (faults error) {
 		err := r.Verify(ctx, "", nil, func(v contents.Verdict) { faults = errors.Join(faults, v.Err) })
 		return errors.Join(err, faults)
 	},
-	"restore": func(ctx context.Context, r *contents.Reader, _ wire.GroupID) error {
+	"restore": func(ctx context.Context, r *backup.Reader, _ wire.GroupID) error {
 		s, err := r.Restore(ctx, "a", contents.Moment{})
 		if err != nil {
 			return err
 		}
 		return s.Close()
 	},
-	"recovery": func(ctx context.Context, r *contents.Reader, g wire.GroupID) error {
+	"recovery": func(ctx context.Context, r *backup.Reader, g wire.GroupID) error {
 		copies := []ops.BackupCopy{{Name: "a", Group: g}}
-		return r.RestoreCopies(ctx, copies, func(int, *contents.State, int64) error { return nil })[0]
+		return r.RestoreCopies(ctx, copies, func(int, *backup.State, int64) error { return nil })[0]
 	},
-	"cluster restore": func(ctx context.Context, r *contents.Reader, _ wire.GroupID) error {
+	"cluster restore": func(ctx context.Context, r *backup.Reader, _ wire.GroupID) error {
 		got, err := readCluster(ctx, r, time.Time{})
 		if errors.Is(err, errPartialRestore) {
 			return fmt.Errorf("%w: %q", contents.ErrNoMoment, got.faults)
 		}
 		return err
 	},
-	"dry run": func(ctx context.Context, r *contents.Reader, _ wire.GroupID) error {
+	"dry run": func(ctx context.Context, r *backup.Reader, _ wire.GroupID) error {
 		all, err := thorough(r).Saved(ctx, time.Time{})
 		if err != nil {
 			return err
@@ -164,7 +165,7 @@ func TestVerifyFindsLostSnapshots(t *testing.T) {
 		if !errors.Is(faults, contents.ErrSnapshotLost) {
 			t.Errorf("the verification of one keyspace finds %v", faults)
 		}
-		a, err := c.reader().ReadAccount(t.Context(), contents.AboutGroups)
+		a, err := c.reader().Stored().ReadAccount(t.Context(), contents.AboutGroups)
 		check(t, err)
 		run := &ship.AuditRun{View: s.Host.View(), Stored: map[wire.GroupID]bool{}, Ends: map[records.HistoryID]contents.ListedEnd{}}
 		run.Ends[records.HistoryID{}] = a.Groups[wire.MetadataGroup].End()
@@ -261,7 +262,7 @@ func TestRolledBackInventoryHidesNothing(t *testing.T) {
 func TestRestoreOutlastsTheSnapshotOfItsPlan(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		c.createBackedUp("a")
-		p, err := c.reader().PlanCluster(t.Context(), time.Time{}, nil)
+		p, err := c.reader().ClusterRestore().PlanCluster(t.Context(), time.Time{}, nil)
 		check(t, err)
 		restore := func() {
 			t.Helper()
@@ -294,7 +295,7 @@ func TestReaderFindsThePackThatAPurgeHasRewritten(t *testing.T) {
 				check(t, err)
 			}
 		})
-		histories, err := r.HistoriesFor(ctx, "a", contents.WholeHistory)
+		histories, err := r.Stored().HistoriesFor(ctx, "a", contents.WholeHistory)
 		if err != nil || len(histories) != 1 {
 			t.Errorf("keyspace a has %d histories: %v", len(histories), err)
 		}
@@ -307,7 +308,7 @@ func TestVerifyFindsNoGapBesideADeletion(t *testing.T) {
 		r, done := c.reader(), false
 		// After the packs are listed, a new one arrives, and then the keyspace is deleted.
 		ctx := testprobe.WithBucketHook(t.Context(), func(key string) {
-			if key == records.KeyspacesFolder(r.TimelineID, "") && !done {
+			if key == records.KeyspacesFolder(r.Stored().TimelineID, "") && !done {
 				done = true
 				c.putAndShip(g, "in a new pack")
 				c.setBucketUp(false)

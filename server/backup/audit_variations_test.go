@@ -200,7 +200,7 @@ func TestForkMarkerSurvivesARestart(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		c.threeRuns(catalog.Backup{})
 		r := c.reader()
-		check(t, r.Bucket.Put(t.Context(), records.ForksFolder(r.TimelineID)+"1", strings.NewReader("")))
+		check(t, r.Stored().Bucket.Put(t.Context(), records.ForksFolder(r.Stored().TimelineID)+"1", strings.NewReader("")))
 		c.startAll()
 		for range 3 * contents.ShipInterval / local.PollInterval {
 			c.wait(local.PollInterval)

@@ -13,6 +13,7 @@ import (
 
 	"flotilla/internal/testutil/admintest"
 	"flotilla/raft/wire"
+	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/contents"
 	"flotilla/server/backup/internal/local"
@@ -42,16 +43,16 @@ func (b interruptedBucket) List(ctx context.Context, folder string) iter.Seq2[bu
 }
 
 // copyBucket returns a reader of a copy of the backup, whose inventory is sealed.
-func (c *cluster) copyBucket() *contents.Reader {
+func (c *cluster) copyBucket() *backup.Reader {
 	copied := *c
 	copied.source.URL = filepath.Join(c.t.TempDir(), "bucket")
 	check(c.t, os.CopyFS(copied.source.URL, os.DirFS(c.source.URL)))
 	r := copied.reader()
-	v, err := r.ReadInventory(c.t.Context())
+	v, err := r.Stored().ReadInventory(c.t.Context())
 	check(c.t, err)
 	v = v.With(nil)
 	v.Complete = true
-	check(c.t, v.Store(c.t.Context(), r.Bucket, r.TimelineID))
+	check(c.t, v.Store(c.t.Context(), r.Stored().Bucket, r.Stored().TimelineID))
 	return copied.reader()
 }
 
@@ -67,13 +68,13 @@ func TestReadersReportNoLossBesideAChange(t *testing.T) {
 		s := c.nodes[1]
 		c.killAll()
 
-		changes := map[string]func(*contents.Reader) error{
-			"a purge": func(r *contents.Reader) error {
+		changes := map[string]func(*backup.Reader) error{
+			"a purge": func(r *backup.Reader) error {
 				_, err := r.Purge(t.Context(), []wire.GroupID{gone})
 				return err
 			},
-			"a sorting": func(r *contents.Reader) error {
-				return s.Sorter.SortPacks(t.Context(), &local.Target{TimelineID: r.TimelineID, Bucket: r.Bucket})
+			"a sorting": func(r *backup.Reader) error {
+				return s.Sorter.SortPacks(t.Context(), &local.Target{TimelineID: r.Stored().TimelineID, Bucket: r.Stored().Bucket})
 			},
 		}
 		for what, change := range changes {
@@ -83,7 +84,7 @@ func TestReadersReportNoLossBesideAChange(t *testing.T) {
 					left.Store(n)
 					r := c.copyBucket()
 					writer := *r
-					r.Bucket = interruptedBucket{r.Bucket, left, func() { check(t, change(&writer)) }}
+					r.Stored().Bucket = interruptedBucket{r.Stored().Bucket, left, func() { check(t, change(&writer)) }}
 					if err := read(t.Context(), r, g); err != nil {
 						t.Errorf("%s with %s before request %d: %v", name, what, n, err)
 					}
@@ -103,7 +104,7 @@ func TestReadersReportNoLossBesideARestoreInPlace(t *testing.T) {
 				left.Store(n)
 				old, _ := c.nodes[1].Host.View().Keyspace("a")
 				r := c.reader()
-				r.Bucket = interruptedBucket{r.Bucket, left, func() {
+				r.Stored().Bucket = interruptedBucket{r.Stored().Bucket, left, func() {
 					c.beginRestore(func() {})
 					c.wait(contents.ShipInterval)
 				}}

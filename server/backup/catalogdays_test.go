@@ -95,7 +95,7 @@ func (c *cluster) expectCatalogsOf(jobs map[string]time.Time) {
 	const lifetime = 2*shortKeep + shortDay
 	r := c.reader()
 	for _, p := range c.savedCatalogs() {
-		saved, err := r.ReadCatalog(c.t.Context(), p)
+		saved, err := r.Stored().ReadCatalog(c.t.Context(), p)
 		check(c.t, err)
 		for name, at := range jobs {
 			if _, found := saved.Keyspace(name); found && time.Since(at) > lifetime {
@@ -167,7 +167,7 @@ func TestChangedCatalogThatEndsARunHasALaterIndex(t *testing.T) {
 
 		r := c.reader()
 		for _, p := range c.savedCatalogs() {
-			saved, err := r.ReadCatalog(t.Context(), p)
+			saved, err := r.Stored().ReadCatalog(t.Context(), p)
 			check(t, err)
 			if _, found := saved.Keyspace("late"); found && p.To <= before {
 				t.Errorf("%s has a change from after the index %d", p.Object.Key, before)

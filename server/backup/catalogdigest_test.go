@@ -60,7 +60,7 @@ func TestCatalogIsSavedAgainUnlessTheNewestIsTheSame(t *testing.T) {
 				return err
 			},
 			"damage": func(ctx context.Context) error {
-				newest, _, err := c.reader().NewestSnapshot(ctx, wire.MetadataGroup)
+				newest, _, err := c.reader().Stored().NewestSnapshot(ctx, wire.MetadataGroup)
 				check(t, err)
 				file := c.source.URL + "/" + newest.Object.Key
 				stored, err := os.ReadFile(file)

@@ -48,7 +48,7 @@ func (c *cluster) job() (name string, at time.Time) {
 // savedCatalogs returns the catalogs in the bucket, oldest first.
 func (c *cluster) savedCatalogs() []contents.Piece {
 	c.t.Helper()
-	snapshots, err := c.reader().FindSnapshots(c.t.Context(), wire.MetadataGroup, contents.WholeHistory)
+	snapshots, err := c.reader().Stored().FindSnapshots(c.t.Context(), wire.MetadataGroup, contents.WholeHistory)
 	check(c.t, err)
 	return contents.WithSparesFolded(snapshots)
 }
@@ -57,7 +57,7 @@ func (c *cluster) savedCatalogs() []contents.Piece {
 // each anchor, ending with the whole catalog.
 func (c *cluster) newestParts() []contents.Piece {
 	c.t.Helper()
-	newest, err := c.reader().ReadCatalog(c.t.Context(), contents.LastPiece(c.savedCatalogs()))
+	newest, err := c.reader().Stored().ReadCatalog(c.t.Context(), contents.LastPiece(c.savedCatalogs()))
 	check(c.t, err)
 	return newest.Parts
 }

@@ -150,7 +150,7 @@ func TestLastRunOfAnIdleClusterExpires(t *testing.T) {
 					check(t, err)
 					r := c.reader()
 					for _, p := range c.savedCatalogs() {
-						_, err := r.ReadCatalog(t.Context(), p)
+						_, err := r.Stored().ReadCatalog(t.Context(), p)
 						check(t, err)
 					}
 				}

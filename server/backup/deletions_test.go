@@ -292,7 +292,7 @@ func TestWaitingDeletionsKeepTheirOrderWhateverTheClockSays(t *testing.T) {
 		c.expectKept(earlier, false)
 		c.expectKept(later, false)
 
-		a, err := c.reader().ReadAccount(ctx, contents.Question{Names: []string{"a"}})
+		a, err := c.reader().Stored().ReadAccount(ctx, contents.Question{Names: []string{"a"}})
 		check(t, err)
 		for i := range a.ByID()[records.HistoryID{Name: "a", Group: earlier}].Pieces {
 			a.ByID()[records.HistoryID{Name: "a", Group: earlier}].Pieces[i].First += contents.DayMillis

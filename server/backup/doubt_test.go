@@ -295,7 +295,7 @@ func (f *forged) putBase(revision int64, second int) {
 	defer s.Close()
 
 	e := f.base.Extent
-	e.To, e.Revision = s.Index, s.Revision
+	e.To, e.Revision = s.Replayed().Index, s.Revision
 	e.First, e.Last = f.time(second).UnixMilli(), f.time(second).UnixMilli()
 	check(f.t, f.target.PutPiece(f.t.Context(), e, func(w *records.ObjectWriter) error {
 		return w.Add(e, records.Ties{}, func(to io.Writer) error {
@@ -349,7 +349,7 @@ func (f *forged) expectVerified(outOfOrder bool) {
 
 // copyPiece stores the content of a base or a snapshot again, under another extent.
 func (f *forged) copyPiece(p contents.Piece, e records.Extent) {
-	check(f.t, f.reader().ReadPieces(f.t.Context(), []contents.Piece{p}, func(_ records.Extent, content io.Reader) error {
+	check(f.t, f.reader().Stored().ReadPieces(f.t.Context(), []contents.Piece{p}, func(_ records.Extent, content io.Reader) error {
 		return f.target.PutPiece(f.t.Context(), e, func(w *records.ObjectWriter) error {
 			return w.Add(e, records.Ties{}, func(to io.Writer) error {
 				_, err := io.Copy(to, content)
@@ -368,7 +368,7 @@ func TestBaseThatIsDatedTooEarlyIsNoEarlierState(t *testing.T) {
 		defer s.Close()
 
 		e := f.base.Extent
-		e.To, e.Revision, e.First, e.Last = s.Index, s.Revision, f.time(50).UnixMilli(), f.time(50).UnixMilli()
+		e.To, e.Revision, e.First, e.Last = s.Replayed().Index, s.Revision, f.time(50).UnixMilli(), f.time(50).UnixMilli()
 		check(t, f.target.PutPiece(t.Context(), e, func(w *records.ObjectWriter) error {
 			return w.Add(e, records.Ties{}, func(to io.Writer) error {
 				_, err := s.WriteTo(to)

@@ -19,6 +19,7 @@ import (
 	"flotilla/internal/inside"
 	"flotilla/internal/testutil/sparse"
 	"flotilla/raft/wire"
+	"flotilla/server/backup"
 	"flotilla/server/backup/internal/contents"
 	"flotilla/server/backup/internal/local"
 	"flotilla/server/backup/internal/records"
@@ -215,19 +216,19 @@ func TestCatalogOfGoneNodesDoesNotStayTheNewest(t *testing.T) {
 				c.wait(6 * contents.ShipInterval)
 
 				r := c.reader()
-				catalogs, err := r.FindSnapshots(ctx, wire.MetadataGroup, contents.WholeHistory)
+				catalogs, err := r.Stored().FindSnapshots(ctx, wire.MetadataGroup, contents.WholeHistory)
 				check(t, err)
 				if !slices.ContainsFunc(catalogs, func(p contents.Piece) bool { return p.To == saved.Index+at.lost }) {
 					t.Fatalf("the lost nodes have saved nothing: %+v", catalogs)
 				}
-				newest, _, err := r.LastCatalog(ctx, catalogs)
+				newest, _, err := r.Stored().LastCatalog(ctx, catalogs)
 				check(t, err)
 				if len(newest.Recovery().Gone) == 0 {
 					t.Errorf("the newest catalog, at index %d, is that of the lost nodes", newest.State.Index)
 				}
 
 				c.wait(6 * contents.ShipInterval)
-				later, err := c.reader().FindSnapshots(ctx, wire.MetadataGroup, contents.WholeHistory)
+				later, err := c.reader().Stored().FindSnapshots(ctx, wire.MetadataGroup, contents.WholeHistory)
 				check(t, err)
 				if len(later) != len(catalogs) {
 					t.Errorf("the survivors keep saving: %d catalogs after %d", len(later), len(catalogs))
@@ -259,18 +260,18 @@ func TestCloneThatRunsBesideItsOriginalIsNotTheLatest(t *testing.T) {
 			c.wait(time.Second)
 		}
 		c.timelines(2)
-		latest := contents.Source{Location: c.source.Location, Timeline: contents.LatestTimeline}
-		r, err := contents.Open(t.Context(), latest)
+		latest := backup.Source{Location: c.source.Location, Timeline: contents.LatestTimeline}
+		r, err := backup.Open(t.Context(), latest)
 		check(t, err) // So far this looks like a revert of the disks.
 		r.Close()
 
 		c.apply(g, put("k", "beside the clone", 0))
 		c.wait(contents.ShipInterval)
-		if _, err := contents.Open(t.Context(), latest); !errors.Is(err, contents.ErrNoMoment) {
+		if _, err := backup.Open(t.Context(), latest); !errors.Is(err, contents.ErrNoMoment) {
 			t.Errorf("the choice of the latest life ends with %v", err)
 		}
 		c.sort()
-		if _, err := contents.Open(t.Context(), latest); !errors.Is(err, contents.ErrNoMoment) {
+		if _, err := backup.Open(t.Context(), latest); !errors.Is(err, contents.ErrNoMoment) {
 			t.Errorf("after a sorting, the choice of the latest life ends with %v", err)
 		}
 	})

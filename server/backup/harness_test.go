@@ -45,7 +45,7 @@ type cluster struct {
 	// nodes is the rig's map of running nodes.
 	nodes  map[flotilla.NodeID]*ship.Shipper
 	kills  map[*ship.Shipper]func() error
-	source contents.Source
+	source backup.Source
 	// change, if set, edits a node's configuration.
 	change func(*flotilla.Config)
 	// top, unless 0, is the highest upgrade level that the nodes know.
@@ -68,7 +68,7 @@ func newCluster(t *testing.T, nodes int) *cluster {
 		Validity: 1000 * time.Hour,
 	})
 	c.nodes = c.Nodes
-	c.source = contents.Source{URL: filepath.Join(c.Dir, "bucket"), TempDir: c.Dir}
+	c.source = backup.Source{URL: filepath.Join(c.Dir, "bucket"), TempDir: c.Dir}
 	return c
 }
 
@@ -299,9 +299,9 @@ func (c *cluster) setBucketUp(up bool) {
 	}
 }
 
-func (c *cluster) reader() *contents.Reader {
+func (c *cluster) reader() *backup.Reader {
 	c.t.Helper()
-	r, err := contents.Open(c.t.Context(), c.source)
+	r, err := backup.Open(c.t.Context(), c.source)
 	check(c.t, err)
 	c.t.Cleanup(r.Close)
 	return r
@@ -315,12 +315,12 @@ func (c *cluster) restored(name string, m contents.Moment) (recordedState, error
 	}
 	defer s.Close()
 	// A deletion ends with a seal and a retirement, which every restore drops.
-	unseal := flotilla.Command{Index: s.Index + 1, Term: s.Term, Data: mvccwire.Unseal(mvccwire.NoSuccessor)}
-	unretire := flotilla.Command{Index: s.Index + 2, Term: s.Term, Data: mvccwire.Retire(false)}
-	if _, err := s.Machine.Apply([]flotilla.Command{unseal, unretire}); err != nil {
+	unseal := flotilla.Command{Index: s.Replayed().Index + 1, Term: s.Replayed().Term, Data: mvccwire.Unseal(mvccwire.NoSuccessor)}
+	unretire := flotilla.Command{Index: s.Replayed().Index + 2, Term: s.Replayed().Term, Data: mvccwire.Retire(false)}
+	if _, err := s.Replayed().Machine.Apply([]flotilla.Command{unseal, unretire}); err != nil {
 		return recordedState{}, err
 	}
-	sum, err := s.Sum()
+	sum, err := s.Replayed().Sum()
 	return recordedState{s.Time, s.Revision, sum}, err
 }
 
@@ -378,8 +378,8 @@ func (c *cluster) findings() (codes []string) {
 }
 
 // historiesNamed returns the whole history of each group that has had a name, oldest first.
-func historiesNamed(ctx context.Context, r *contents.Reader, name string) ([]*contents.History, error) {
-	a, err := r.ReadAccount(ctx, contents.Question{Names: []string{name}, Need: contents.WholeHistory})
+func historiesNamed(ctx context.Context, r *backup.Reader, name string) ([]*contents.History, error) {
+	a, err := r.Stored().ReadAccount(ctx, contents.Question{Names: []string{name}, Need: contents.WholeHistory})
 	if err != nil {
 		return nil, err
 	}
@@ -387,10 +387,10 @@ func historiesNamed(ctx context.Context, r *contents.Reader, name string) ([]*co
 }
 
 // newestSnapshots returns the newest snapshot of each group, from a listing.
-func newestSnapshots(ctx context.Context, r *contents.Reader) (map[flotilla.GroupID]contents.Piece, error) {
+func newestSnapshots(ctx context.Context, r *backup.Reader) (map[flotilla.GroupID]contents.Piece, error) {
 	newest := map[flotilla.GroupID]contents.Piece{}
-	folder := records.GroupsFolder(r.TimelineID)
-	return newest, contents.EachHistory(ctx, r.Bucket, r.TimelineID, folder, func(history *contents.History) error {
+	folder := records.GroupsFolder(r.Stored().TimelineID)
+	return newest, contents.EachHistory(ctx, r.Stored().Bucket, r.Stored().TimelineID, folder, func(history *contents.History) error {
 		newest[history.ID().Group] = contents.LastPiece(history.OfKind(records.KindSnapshot))
 		return nil
 	})

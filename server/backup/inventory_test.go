@@ -22,6 +22,7 @@ import (
 	"flotilla/internal/testutil/s3age"
 	"flotilla/internal/testutil/s3test"
 	"flotilla/raft/wire"
+	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/contents"
 	"flotilla/server/backup/internal/local"
@@ -74,7 +75,7 @@ func TestWayBackAsksAsMuchAfterAYearAsAfterADay(t *testing.T) {
 			"recovering": func() error {
 				r := c.reader()
 				problems, err := r.CheckCopies(ctx, copies)
-				restored := r.RestoreCopies(ctx, copies, func(int, *contents.State, int64) error { return nil })
+				restored := r.RestoreCopies(ctx, copies, func(int, *backup.State, int64) error { return nil })
 				return errors.Join(err, problems[0], restored[0])
 			},
 			"reading the catalog": func() error {
@@ -262,7 +263,7 @@ func (c *cluster) expectSameEnd(wantInventory bool) {
 	c.t.Helper()
 	r := c.reader()
 	end := func(need contents.Scope) (last wire.Index) {
-		check(c.t, r.EachKeyspace(c.t.Context(), "a", need, func(history *contents.History) error {
+		check(c.t, r.Stored().EachKeyspace(c.t.Context(), "a", need, func(history *contents.History) error {
 			for _, p := range history.Pieces {
 				last = max(last, p.To)
 			}
@@ -270,8 +271,8 @@ func (c *cluster) expectSameEnd(wantInventory bool) {
 		}))
 		return last
 	}
-	if got, want := end(contents.NewestState), end(contents.WholeHistory); got != want || r.UsedInventory != wantInventory {
-		c.t.Fatalf("the backup ends at %d and seems to end at %d; from the inventory: %t", want, got, r.UsedInventory)
+	if got, want := end(contents.NewestState), end(contents.WholeHistory); got != want || r.Stored().UsedInventory != wantInventory {
+		c.t.Fatalf("the backup ends at %d and seems to end at %d; from the inventory: %t", want, got, r.Stored().UsedInventory)
 	}
 }
 

@@ -13,8 +13,8 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/format/stage"
+	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"
-	"flotilla/server/backup/internal/contents"
 )
 
 // The folders in testdata/level8 have backups of one simulated node that ran at upgrade level 8, at
@@ -35,7 +35,7 @@ func level8Backup(t *testing.T, story string) (c *cluster, facts level8Facts) {
 	text, err := os.ReadFile(filepath.Join(dir, "facts.json"))
 	check(t, err)
 	check(t, json.Unmarshal(text, &facts))
-	c = &cluster{t: t, source: contents.Source{Location: bucket.Location{URL: t.TempDir()}, TempDir: t.TempDir()}}
+	c = &cluster{t: t, source: backup.Source{Location: bucket.Location{URL: t.TempDir()}, TempDir: t.TempDir()}}
 	check(t, os.CopyFS(c.source.URL, os.DirFS(filepath.Join(dir, "bucket"))))
 	return c, facts
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/minio/minio-go/v7/pkg/lifecycle"
 
 	"flotilla/internal/testutil/s3test"
+	"flotilla/server/backup"
 	"flotilla/server/backup/internal/contents"
 	"flotilla/server/backup/internal/local"
 	"flotilla/server/backup/internal/ship"
@@ -80,7 +81,7 @@ func TestAuditTellsTheTruthUnderLifecycleRules(t *testing.T) {
 				x.bucket.Pass(100)
 
 				restorable := map[string]bool{}
-				if r, err := contents.Open(t.Context(), c.source); err == nil {
+				if r, err := backup.Open(t.Context(), c.source); err == nil {
 					for name := range want {
 						s, err := r.Restore(t.Context(), name, contents.Moment{})
 						restorable[name] = err == nil && s.Close() == nil

@@ -18,6 +18,7 @@ import (
 	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/format/state"
 	"flotilla/internal/inside"
+	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/contents"
 )
@@ -116,7 +117,7 @@ func TestBackupOfAFailoverByVersion04(t *testing.T) {
 	dir := filepath.Join("testdata", "promoted-0.4")
 	moments, err := os.ReadFile(filepath.Join(dir, "moments"))
 	check(t, err)
-	c := &cluster{t: t, source: contents.Source{Location: bucket.Location{URL: t.TempDir()}, TempDir: t.TempDir()}}
+	c := &cluster{t: t, source: backup.Source{Location: bucket.Location{URL: t.TempDir()}, TempDir: t.TempDir()}}
 	check(t, os.CopyFS(c.source.URL, os.DirFS(filepath.Join(dir, "bucket"))))
 	for line := range strings.Lines(string(moments)) {
 		var name, phase string

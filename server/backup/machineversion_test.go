@@ -49,7 +49,7 @@ func TestRestoreRefusesALaterSnapshotOfANewerMachineVersion(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		ctx := t.Context()
 		c.configure(catalog.Backup{})
-		p, err := c.reader().PlanCluster(ctx, time.Time{}, nil)
+		p, err := c.reader().ClusterRestore().PlanCluster(ctx, time.Time{}, nil)
 		check(t, err)
 		clear(p.Held) // The snapshot is too large to hold.
 

@@ -28,7 +28,7 @@ func TestMixedHistoriesAreStillRefusedAfterASorting(t *testing.T) {
 		changes := histories[0].OfKind(records.KindChanges)
 		e := changes[len(changes)-1].Extent
 		content := ship.EncodeChanges(&e, []flotilla.Command{{Index: e.To, Term: 1, Data: put("k", "of the clone", 0)}}, nil)
-		to := &local.Target{Bucket: r.Bucket, TimelineID: r.TimelineID}
+		to := &local.Target{Bucket: r.Stored().Bucket, TimelineID: r.Stored().TimelineID}
 		key := records.PackKey(to.TimelineID, 1, time.Now())
 		check(t, contents.PutObject(t.Context(), to.Bucket, key, to.Writer(), func(w *records.ObjectWriter) error {
 			return w.AddSmall(e, records.Ties{}, content)

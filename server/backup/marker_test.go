@@ -11,6 +11,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/testutil/sparse"
+	"flotilla/server/backup"
 	"flotilla/server/backup/internal/contents"
 	"flotilla/server/backup/internal/local"
 	"flotilla/server/backup/internal/records"
@@ -34,7 +35,7 @@ func TestLostMarkerStartsAnAudit(t *testing.T) {
 // it is the successor.
 func TestLatestTimelineIsFoundAcrossClusterIDs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		source := contents.Source{Location: newCluster(t, 1).source.Location, Timeline: contents.LatestTimeline}
+		source := backup.Source{Location: newCluster(t, 1).source.Location, Timeline: contents.LatestTimeline}
 		for _, value := range []string{"old", "new"} {
 			func() {
 				c := newCluster(t, 1)

@@ -15,6 +15,7 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/testutil/admintest"
 	"flotilla/raft/wire"
+	"flotilla/server/backup"
 	"flotilla/server/backup/internal/contents"
 	"flotilla/server/backup/internal/timeline"
 	"flotilla/server/keyspaces"
@@ -93,7 +94,7 @@ func TestNameBelongsToTheGroupThatHasGotItLast(t *testing.T) {
 		}
 		expect()
 		copies := []ops.BackupCopy{{Name: "a", Group: stray}, {Name: "a", Group: successor}}
-		problems := c.reader().RestoreCopies(ctx, copies, func(int, *contents.State, int64) error { return nil })
+		problems := c.reader().RestoreCopies(ctx, copies, func(int, *backup.State, int64) error { return nil })
 		check(t, errors.Join(problems...))
 
 		c.delete("a")
@@ -103,7 +104,7 @@ func TestNameBelongsToTheGroupThatHasGotItLast(t *testing.T) {
 		expect()
 
 		// The catalogs decide against a clock that has dated the first owner too late.
-		a, err := c.reader().ReadAccount(ctx, contents.Question{Names: []string{"a"}})
+		a, err := c.reader().Stored().ReadAccount(ctx, contents.Question{Names: []string{"a"}})
 		check(t, err)
 		for i := range a.Histories[0].Pieces {
 			a.Histories[0].Pieces[i].First += contents.DayMillis
@@ -165,7 +166,7 @@ func TestReplacedKeyspaceIsNoPartOfTheLatestState(t *testing.T) {
 		c.beginRestore(func() {})
 		c.wait(2 * contents.ShipInterval)
 
-		a, err := c.reader().ReadAccount(t.Context(), contents.Question{Names: []string{"a"}})
+		a, err := c.reader().Stored().ReadAccount(t.Context(), contents.Question{Names: []string{"a"}})
 		check(t, err)
 		if len(a.Histories) != 2 || a.Histories[0].ID().Group != replaced {
 			t.Fatalf("the name has %d histories", len(a.Histories))

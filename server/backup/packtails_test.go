@@ -17,6 +17,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/raft/wire"
+	"flotilla/server/backup"
 	"flotilla/server/backup/internal/contents"
 	"flotilla/server/backup/internal/records"
 )
@@ -88,7 +89,7 @@ func TestEachPackIsDownloadedOnce(t *testing.T) {
 				check(t, errors.Join(append(problems, err)...))
 			}
 			twin := r.Twin()
-			check(t, errors.Join(r.RestoreCopies(t.Context(), copies, func(int, *contents.State, int64) error { return nil })...))
+			check(t, errors.Join(r.RestoreCopies(t.Context(), copies, func(int, *backup.State, int64) error { return nil })...))
 			_, err := twin.Terms(t.Context(), "b", lost[1].Group)
 			check(t, err)
 		})

@@ -9,11 +9,12 @@ import (
 	"time"
 
 	"flotilla/internal/admin/ops"
+	"flotilla/server/backup"
 	"flotilla/server/backup/internal/contents"
 )
 
 // thorough makes r a reader for dry runs.
-func thorough(r *contents.Reader) *contents.Reader {
+func thorough(r *backup.Reader) *backup.Reader {
 	r.SetThorough(true)
 	return r
 }

@@ -35,7 +35,7 @@ func TestRecoveryExpectsNothingOfAPurgedKeyspace(t *testing.T) {
 		_, err = r.Purge(t.Context(), []flotilla.GroupID{deleted})
 		check(t, err)
 
-		marks, _, err := contents.ReadWatermarks(t.Context(), r.Bucket, r.TimelineID)
+		marks, _, err := contents.ReadWatermarks(t.Context(), r.Stored().Bucket, r.Stored().TimelineID)
 		check(t, err)
 		if marks[deleted].To != 0 || marks[kept].Seen == 0 {
 			t.Errorf("after the purge of group %d, the watermarks are %+v", deleted, marks)

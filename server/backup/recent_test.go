@@ -30,13 +30,13 @@ func (c *cluster) storeBase(to *local.Target, revision int64, at time.Time) {
 		Kind:     records.KindBase,
 		Group:    s.Group,
 		Name:     "a",
-		To:       s.Index,
+		To:       s.Replayed().Index,
 		Revision: revision,
 		First:    ms,
 		Last:     ms,
 	}
 	check(c.t, to.PutPiece(ctx, e, func(w *records.ObjectWriter) error {
-		return w.Add(e, records.Ties{}, s.Machine.WriteState)
+		return w.Add(e, records.Ties{}, s.Replayed().Machine.WriteState)
 	}))
 	_, err = to.MergeInventory(ctx)
 	check(c.t, err)
@@ -113,10 +113,10 @@ func TestMomentsOnBothSidesOfTheLastBase(t *testing.T) {
 			c.expect("a", contents.Moment{Revision: want.revision}, want)
 
 			r := c.reader()
-			p, err := r.PlanCluster(t.Context(), want.time, nil)
+			p, err := r.ClusterRestore().PlanCluster(t.Context(), want.time, nil)
 			check(t, err)
-			if len(p.Keyspaces) != 2 || !p.FromInventory {
-				t.Fatalf("the plan has the remarks %v; from the inventory: %t", p.Remarks, p.FromInventory)
+			if len(p.Keyspaces) != 2 || !p.Account.FromInventory {
+				t.Fatalf("the plan has the remarks %v; from the inventory: %t", p.Remarks, p.Account.FromInventory)
 			}
 			s, _, err := p.FurthestState(t.Context(), a)
 			check(t, err)
@@ -152,7 +152,7 @@ func TestRestoresOfAnEarlierMomentAskAsMuchAfterAYearAsAfterAMonth(t *testing.T)
 			server.Fail(s3test.Aged(s3age.Age{Days: days}).If(func(*http.Request) bool { return n.Add(1) > 0 }))
 			c.expect("a", contents.Moment{Time: want.time}, want)
 			c.expect("a", contents.Moment{Revision: want.revision}, want)
-			p, err := thorough(c.reader()).PlanCluster(t.Context(), want.time, nil)
+			p, err := thorough(c.reader()).ClusterRestore().PlanCluster(t.Context(), want.time, nil)
 			check(t, err)
 			s, _, err := p.FurthestState(t.Context(), g)
 			check(t, err)

@@ -23,6 +23,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/testutil/admintest"
 	"flotilla/raft/wire"
+	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/contents"
 	"flotilla/server/backup/internal/local"
@@ -145,16 +146,16 @@ func (x *lostCluster) flip(pieces ...contents.Piece) {
 // sortThrough sorts the packs, with b in front of the bucket.
 func (x *lostCluster) sortThrough(b *faultyBucket) error {
 	r := x.readerThrough(b)
-	packs, err := contents.ListPacks(x.t.Context(), r.Bucket, r.TimelineID)
+	packs, err := contents.ListPacks(x.t.Context(), r.Stored().Bucket, r.Stored().TimelineID)
 	check(x.t, err)
-	to := &local.Target{Bucket: b, TimelineID: r.TimelineID, Settings: catalog.Backup{KeepSeconds: 3600}}
+	to := &local.Target{Bucket: b, TimelineID: r.Stored().TimelineID, Settings: catalog.Backup{KeepSeconds: 3600}}
 	_, err = (&ship.Batch{Limit: 1 << 20, Log: func(string, ...any) {}}).Sort(x.t.Context(), to, x.Dir, packs)
 	return err
 }
 
 // expectCluster expects a restore of the whole cluster in which each keyspace has the state after
 // the change with that number.
-func (x *lostCluster) expectCluster(r *contents.Reader, at time.Time, wantErr error, want map[string]int) clusterReading {
+func (x *lostCluster) expectCluster(r *backup.Reader, at time.Time, wantErr error, want map[string]int) clusterReading {
 	x.t.Helper()
 	made, err := readCluster(x.t.Context(), r, at)
 	if !errors.Is(err, wantErr) {
@@ -171,7 +172,7 @@ func (x *lostCluster) expectCluster(r *contents.Reader, at time.Time, wantErr er
 	return made
 }
 
-func (x *lostCluster) expectWholeCluster(r *contents.Reader) clusterReading {
+func (x *lostCluster) expectWholeCluster(r *backup.Reader) clusterReading {
 	x.t.Helper()
 	return x.expectCluster(r, time.Time{}, nil, map[string]int{"a": 2, "b": 2})
 }
@@ -185,7 +186,7 @@ func (x *lostCluster) expectMentions(what any, parts ...string) {
 	}
 }
 
-func (x *lostCluster) latestFaults(r *contents.Reader) (faults error) {
+func (x *lostCluster) latestFaults(r *backup.Reader) (faults error) {
 	check(x.t, r.VerifyLatest(x.t.Context(), "", nil, func(v contents.Verdict) { faults = errors.Join(faults, v.Err) }))
 	return faults
 }
@@ -236,7 +237,7 @@ func (x *lostCluster) packWithoutAnIndexIsALoss() {
 }
 
 func (x *lostCluster) lostTenantsStopNoOther() {
-	a, err := x.reader().ReadAccount(x.t.Context(), contents.AboutGroups)
+	a, err := x.reader().Stored().ReadAccount(x.t.Context(), contents.AboutGroups)
 	check(x.t, err)
 	x.flip(slices.Concat(x.pieces("a", records.KindBase), a.StoredSnapshots(1), []contents.Piece{contents.LastPiece(a.Catalogs)})...)
 	made := x.expectCluster(x.reader(), time.Time{}, errPartialRestore, map[string]int{"b": 2})
@@ -292,7 +293,7 @@ func (x *lostCluster) badSectorIsNoDamage() {
 func (x *lostCluster) packsAreFetchedOnce() {
 	b := &faultyBucket{}
 	r := x.readerThrough(b)
-	r.FreeSpace = func(string) (int64, error) { return 1 << 40, nil }
+	r.Replayer().Scratch.FreeSpace = func(string) (int64, error) { return 1 << 40, nil }
 	x.expectWholeCluster(r)
 	for key, n := range b.gets {
 		if n > 2 && strings.Contains(key, "/packs/") { // its index, and then all of it
@@ -314,14 +315,14 @@ func (x *lostCluster) verifyReportsMissingObjects() {
 
 func (x *lostCluster) tooLittleSpaceIsRefused() {
 	r, free := x.reader(), int64(contents.ScratchReserve+100)
-	r.FreeSpace = func(string) (int64, error) { return free, nil }
+	r.Replayer().Scratch.FreeSpace = func(string) (int64, error) { return free, nil }
 	_, err := r.Restore(x.t.Context(), "a", contents.Moment{})
 	x.expectMentions(err, "keyspace a needs 49 MiB")
 	free += 1 << 16
 	x.expectWholeCluster(r)
 
 	files := map[string]bool{}
-	r.FreeSpace = func(dir string) (int64, error) {
+	r.Replayer().Scratch.FreeSpace = func(dir string) (int64, error) {
 		files[dir] = true
 		return 1 << 40, nil
 	}
@@ -331,7 +332,7 @@ func (x *lostCluster) tooLittleSpaceIsRefused() {
 		x.t.Errorf("verify lets one file grow through all bases: %v", files)
 	}
 
-	r.TempDir = filepath.Join(x.Dir, "absent")
+	r.Replayer().Scratch.Dir = filepath.Join(x.Dir, "absent")
 	err = r.Verify(x.t.Context(), "", nil, func(v contents.Verdict) { x.t.Errorf("%+v", v) })
 	if !errors.Is(err, contents.ErrScratch) {
 		x.t.Errorf("without scratch space: %v", err)
@@ -413,18 +414,18 @@ func (x *lostCluster) predecessorIsNotTheLatest() {
 		Kind:     records.KindBase,
 		Group:    1,
 		Name:     "b",
-		To:       s.Index,
+		To:       s.Replayed().Index,
 		Revision: s.Revision,
 		First:    1,
 		Last:     1,
 	}
 	check(x.t, contents.PutObject(
 		ctx,
-		r.Bucket,
-		e.Key(r.TimelineID),
-		records.ObjectWriter{Index: records.Index{Cluster: r.TimelineID}},
+		r.Stored().Bucket,
+		e.Key(r.Stored().TimelineID),
+		records.ObjectWriter{Index: records.Index{Cluster: r.Stored().TimelineID}},
 		func(w *records.ObjectWriter) error {
-			return w.Add(e, records.Ties{}, s.Machine.WriteState)
+			return w.Add(e, records.Ties{}, s.Replayed().Machine.WriteState)
 		},
 	))
 	_, err = x.restored("b", contents.Moment{})
@@ -439,8 +440,8 @@ func (x *lostCluster) lossShowsWithoutAnAudit() {
 	x.remove(x.files("whole")...)
 	r, bases := x.reader(), x.pieces("a", records.KindBase)
 	lose := func(p contents.Piece) {
-		_, err := r.ReadPacks(x.t.Context())
-		check(x.t, errors.Join(err, r.Repack(x.t.Context(), p.Object, func(s records.LocatedSection) bool {
+		_, err := r.Stored().ReadPacks(x.t.Context())
+		check(x.t, errors.Join(err, contents.NewPurger(r.Stored(), nil).Repack(x.t.Context(), p.Object, func(s records.LocatedSection) bool {
 			return s.Extent == p.Extent
 		})))
 	}
@@ -469,7 +470,7 @@ func (x *lostCluster) printedTimesLeadToTheirRevisions() {
 
 func (x *lostCluster) emptyTimelineIsNotTheLatest() {
 	r := x.reader()
-	check(x.t, r.Bucket.Put(
+	check(x.t, r.Stored().Bucket.Put(
 		x.t.Context(),
 		records.SeriesEntry{
 			Timeline: records.NewTimelineID(),
@@ -479,8 +480,8 @@ func (x *lostCluster) emptyTimelineIsNotTheLatest() {
 		}.Key(),
 		strings.NewReader("test"),
 	))
-	got, err := contents.ChooseTimeline(x.t.Context(), r.Bucket, contents.Source{Timeline: contents.LatestTimeline})
-	if err != nil || got.ID != r.TimelineID {
+	got, err := contents.ChooseTimeline(x.t.Context(), r.Stored().Bucket, contents.Source{Timeline: contents.LatestTimeline})
+	if err != nil || got.ID != r.Stored().TimelineID {
 		x.t.Errorf("the latest is %v, %v", got.ID, err)
 	}
 }
@@ -499,10 +500,10 @@ type faultyBucket struct {
 	listings int
 }
 
-func (x *lostCluster) readerThrough(b *faultyBucket) *contents.Reader {
+func (x *lostCluster) readerThrough(b *faultyBucket) *backup.Reader {
 	r := x.reader()
-	b.Bucket, b.gets = r.Bucket.(contents.RetryingBucket).Bucket, map[string]int{}
-	r.Bucket = contents.RetryingBucket{Bucket: b}
+	b.Bucket, b.gets = r.Stored().Bucket.(contents.RetryingBucket).Bucket, map[string]int{}
+	r.Stored().Bucket = contents.RetryingBucket{Bucket: b}
 	return r
 }
 

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"flotilla/internal/format/state"
+	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/contents"
 )
@@ -38,7 +39,7 @@ func TestBackupsOfReleasesRestoreExactly(t *testing.T) {
 			dir := filepath.Join("testdata", "released", release)
 			states, err := os.ReadFile(filepath.Join(dir, "states.jsonl"))
 			check(t, err)
-			c := &cluster{t: t, source: contents.Source{Location: bucket.Location{URL: t.TempDir()}, TempDir: t.TempDir()}}
+			c := &cluster{t: t, source: backup.Source{Location: bucket.Location{URL: t.TempDir()}, TempDir: t.TempDir()}}
 			check(t, os.CopyFS(c.source.URL, os.DirFS(filepath.Join(dir, "bucket"))))
 
 			for line := range bytes.Lines(states) {
@@ -60,7 +61,7 @@ func TestBackupsOfReleasesRestoreExactly(t *testing.T) {
 }
 
 // keysOf returns the keys of s as in releasedState, without those that only give it its size.
-func keysOf(t *testing.T, s *contents.State) map[string]string {
+func keysOf(t *testing.T, s *backup.State) map[string]string {
 	var stream bytes.Buffer
 	_, err := s.WriteTo(&stream)
 	check(t, err)

@@ -29,7 +29,7 @@ func (c *cluster) expectNewestCatalog() contents.Piece {
 	listed, err := newestSnapshots(c.t.Context(), c.reader())
 	check(c.t, err)
 	want := listed[wire.MetadataGroup]
-	got, err := c.reader().FindSnapshots(c.t.Context(), wire.MetadataGroup, contents.NewestState)
+	got, err := c.reader().Stored().FindSnapshots(c.t.Context(), wire.MetadataGroup, contents.NewestState)
 	if err != nil || len(got) != 1 || got[0].Extent != want.Extent {
 		c.t.Fatalf("the inventory has the catalogs %+v, want %+v: %v", got, want, err)
 	}

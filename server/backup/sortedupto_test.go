@@ -141,8 +141,8 @@ func TestSortedUpToHidesNoDeletedKeyspace(t *testing.T) {
 
 		c.source.URL = replica
 		r := c.reader()
-		check(t, bucket.Prepare(contents.WithoutRetries(r.Bucket)))
-		to := &local.Target{Bucket: r.Bucket, TimelineID: r.TimelineID}
+		check(t, bucket.Prepare(contents.WithoutRetries(r.Stored().Bucket)))
+		to := &local.Target{Bucket: r.Stored().Bucket, TimelineID: r.Stored().TimelineID}
 		check(t, to.PutSortedUpTo(t.Context(), later))
 		c.expect("a", contents.Moment{}, want)
 	})
@@ -203,7 +203,7 @@ func TestLatePackIsNotSkipped(t *testing.T) {
 		close(arrive)
 		check(t, <-stored)
 
-		packs, err := c.reader().ListUnsortedPacks(t.Context())
+		packs, err := c.reader().Stored().ListUnsortedPacks(t.Context())
 		if err != nil || len(packs) != 1 || records.PackNode(packs[0].Key) != 7 {
 			t.Errorf("a reader finds %v: %v", packs, err)
 		}

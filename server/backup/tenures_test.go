@@ -178,10 +178,10 @@ func TestRestoreRefusesAOwnerWhoseNextOneItLacks(t *testing.T) {
 // plannedAt returns the plan for a restore of the cluster.
 func (c *cluster) plannedAt(at time.Time) *contents.Plan {
 	c.t.Helper()
-	a, err := c.reader().ReadAccount(c.t.Context(),
+	a, err := c.reader().Stored().ReadAccount(c.t.Context(),
 		contents.AboutCluster(at))
 	check(c.t, err)
-	p, err := a.NewPlan(c.t.Context())
+	p, err := contents.NewPlan(c.t.Context(), a, contents.NewReplayer(a.Reader, c.source.TempDir, false))
 	check(c.t, err)
 	return p
 }
@@ -278,7 +278,7 @@ func TestRestoreOfOneGroupDoesNotWaitForAnother(t *testing.T) {
 // ownersAgainstTheClocks returns the order of the owners of "a" after their times were reversed.
 func (c *cluster) ownersAgainstTheClocks() (got []flotilla.GroupID) {
 	c.t.Helper()
-	a, err := c.reader().ReadAccount(c.t.Context(), contents.Question{Names: []string{"a"}})
+	a, err := c.reader().Stored().ReadAccount(c.t.Context(), contents.Question{Names: []string{"a"}})
 	check(c.t, err)
 	for i, history := range a.Histories {
 		for p := range history.Pieces {

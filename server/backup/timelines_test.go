@@ -20,6 +20,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/testutil/sparse"
 	"flotilla/internal/testutil/testenv"
+	"flotilla/server/backup"
 	"flotilla/server/backup/internal/contents"
 	"flotilla/server/backup/internal/local"
 	"flotilla/server/backup/internal/records"
@@ -71,7 +72,7 @@ func TestRebootstrappedClusterKeepsThePreviousBackup(t *testing.T) {
 		}
 
 		timelines := c.timelines(2)
-		_, err := contents.Open(t.Context(), contents.Source{Location: c.source.Location, Cluster: timelines[0].Cluster})
+		_, err := backup.Open(t.Context(), backup.Source{Location: c.source.Location, Cluster: timelines[0].Cluster})
 		if !errors.Is(err, contents.ErrNoMoment) || !strings.Contains(err.Error(), timelines[1].ID+` ("test", 20`) {
 			t.Errorf("without a choice: %v", err)
 		}
@@ -164,7 +165,7 @@ func TestMixedHistoriesAreRefused(t *testing.T) {
 		r := c.reader()
 		histories, err := historiesNamed(t.Context(), r, "a")
 		check(t, err)
-		to := &local.Target{Bucket: r.Bucket, TimelineID: r.TimelineID}
+		to := &local.Target{Bucket: r.Stored().Bucket, TimelineID: r.Stored().TimelineID}
 		dropInventory(t, to)
 		end := histories[0].Chains()[0].End
 		for name, x := range map[string]struct {
@@ -211,7 +212,7 @@ func TestMixedHistoriesAreRefused(t *testing.T) {
 			check(t, to.Bucket.Delete(t.Context(), []string{e.Key(to.TimelineID)}))
 		}
 
-		check(t, r.ReadPieces(
+		check(t, r.Stored().ReadPieces(
 			t.Context(),
 			histories[0].OfKind(records.KindChanges)[1:],
 			func(e records.Extent, content io.Reader) error {

@@ -56,7 +56,7 @@ func TestLostSnapshotsCountAsDamaged(t *testing.T) {
 			simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 				g := c.createBackedUp("a")
 				forkHere := func() []catalog.Fork {
-					newest, _, err := c.reader().NewestSnapshot(t.Context(), wire.MetadataGroup)
+					newest, _, err := c.reader().Stored().NewestSnapshot(t.Context(), wire.MetadataGroup)
 					check(t, err)
 					return []catalog.Fork{{Shared: newest.To}}
 				}

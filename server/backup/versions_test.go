@@ -88,7 +88,7 @@ func TestOldVersionsAreFoundUntilTheyExpire(t *testing.T) {
 			}
 		}
 		expire := func(folder string) {
-			versioner := contents.WithoutRetries(r.Bucket).(storage.Versioner)
+			versioner := contents.WithoutRetries(r.Stored().Bucket).(storage.Versioner)
 			for v, err := range versioner.NoncurrentVersions(t.Context(), r.Timeline()+folder) {
 				check(t, err)
 				server.send("DELETE", "/prefix/"+v.Key+"?versionId="+url.QueryEscape(v.ID), "")

@@ -13,7 +13,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/admin/saved"
 	"flotilla/raft/wire"
-	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup"
 )
 
 // errPartialRestore says that a restore of the whole cluster would lack something.
@@ -29,7 +29,7 @@ type clusterReading struct {
 
 // readCluster reads each group as `cluster restore` does. The reading is also valid with
 // errPartialRestore.
-func readCluster(ctx context.Context, r *contents.Reader, at time.Time) (clusterReading, error) {
+func readCluster(ctx context.Context, r *backup.Reader, at time.Time) (clusterReading, error) {
 	all, err := r.Saved(ctx, at)
 	if err != nil {
 		return clusterReading{}, err

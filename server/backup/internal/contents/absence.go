@@ -42,7 +42,7 @@ func (a *Absence) Describe(name string) string {
 
 // absenceAtEnd returns the absence in which the group id has ceased to be backed up, or nil. A
 // restore needs no catalog, so one that is unusable is no error.
-func (a *Account) absenceAtEnd(ctx context.Context, id wire.GroupID) (*Absence, error) {
+func absenceAtEnd(ctx context.Context, a *Account, id wire.GroupID) (*Absence, error) {
 	hasEnded := func(c savedCatalog) bool {
 		g, _ := c.FindGroup(id)
 		// Without a tenure, only a keyspace whose deletion waits gets a base in a new series.

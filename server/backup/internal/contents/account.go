@@ -73,7 +73,7 @@ func (q Question) selects(name string) bool {
 //   - The histories of a name are in the order in which their groups have had it (see
 //     nameowners.go).
 type Account struct {
-	*Reader
+	Reader *Reader
 	Question
 	uploads
 
@@ -220,7 +220,7 @@ func (a *Account) disagreements() (groups []wire.GroupID, lastUpload int64) {
 // a loss that does not exist: the catalog was saved again, or a sorting or a purge has been at
 // work. New packs do not count, so the answer is mostly false even in a busy cluster.
 func (a *Account) isOutdated(ctx context.Context) bool {
-	now, err := a.readGroups(ctx, Question{Need: NewestState})
+	now, err := a.Reader.readGroups(ctx, Question{Need: NewestState})
 	if err != nil {
 		return false
 	}
@@ -228,7 +228,7 @@ func (a *Account) isOutdated(ctx context.Context) bool {
 		return true
 	}
 
-	packs, err := a.ReadPacks(ctx)
+	packs, err := a.Reader.ReadPacks(ctx)
 	left := map[string]bool{}
 	for _, o := range packs {
 		left[o.Key] = true
@@ -273,17 +273,17 @@ func (r *Reader) readGroups(ctx context.Context, q Question) (*Account, error) {
 
 // listGroups sets a.groups, a.catalogs and a.onlyNewest.
 func (a *Account) listGroups(ctx context.Context, need Scope) error {
-	folder := records.SnapshotsFolder(a.TimelineID, wire.MetadataGroup)
+	folder := records.SnapshotsFolder(a.Reader.TimelineID, wire.MetadataGroup)
 	if a.allGroups {
-		folder = records.GroupsFolder(a.TimelineID)
+		folder = records.GroupsFolder(a.Reader.TimelineID)
 	}
-	a.Groups, a.UsedInventory = map[wire.GroupID]*History{}, false
-	err := a.EachSnapshotHistory(ctx, folder, need, func(history *History) error {
+	a.Groups, a.Reader.UsedInventory = map[wire.GroupID]*History{}, false
+	err := a.Reader.EachSnapshotHistory(ctx, folder, need, func(history *History) error {
 		a.Groups[history.ID().Group] = history
 		return nil
 	})
-	a.onlyNewest = a.UsedInventory
-	a.anchors = nil // What was read of them before this listing may be outdated.
+	a.onlyNewest = a.Reader.UsedInventory
+	a.Reader.anchors = nil // What was read of them before this listing may be outdated.
 	a.Catalogs = WithSparesFolded(a.SnapshotsOf(ctx, wire.MetadataGroup))
 	return err
 }
@@ -332,12 +332,12 @@ func (a *Account) EachOtherGroup(visit func(*History) error) error {
 // findNewestCatalog sets a.newest, a.skipped and a.noCatalog. A single keyspace can be read without
 // a catalog, so it returns only an error that another try may avoid.
 func (a *Account) findNewestCatalog(ctx context.Context) error {
-	c, skipped, err := a.LastCatalog(ctx, a.Catalogs)
+	c, skipped, err := a.Reader.LastCatalog(ctx, a.Catalogs)
 	if err != nil && !errors.Is(err, ErrKey) && a.onlyNewest {
 		if err := a.listOlderSnapshots(ctx); err != nil {
 			return err
 		}
-		c, skipped, err = a.LastCatalog(ctx, a.Catalogs)
+		c, skipped, err = a.Reader.LastCatalog(ctx, a.Catalogs)
 	}
 	switch {
 	case isTransient(err) || ctx.Err() != nil:
@@ -368,13 +368,13 @@ func (a *Account) readHistories(ctx context.Context) error {
 		names = everyName
 	}
 	for _, name := range names {
-		histories, err := a.historiesAt(ctx, name, a.moment, a.Need)
+		histories, err := a.Reader.historiesAt(ctx, name, a.moment, a.Need)
 		if err != nil {
 			return err
 		}
 		a.Histories = append(a.Histories, histories...)
-		a.FromInventory = a.FromInventory || a.UsedInventory
-		a.packsSeen = slices.AppendSeq(a.packsSeen, maps.Keys(a.Packs))
+		a.FromInventory = a.FromInventory || a.Reader.UsedInventory
+		a.packsSeen = slices.AppendSeq(a.packsSeen, maps.Keys(a.Reader.Packs))
 	}
 	a.Histories = slices.DeleteFunc(a.Histories, func(h *History) bool { return !a.selects(h.ID().Name) })
 
@@ -402,10 +402,10 @@ func (a *Account) listUnannounced(ctx context.Context) error {
 	var folders []string
 	for g := range a.newest.Live() {
 		if isPermanentKeyspace(g) && a.selects(g.Name) && known[records.HistoryID{Name: g.Name, Group: g.ID}] == nil {
-			folders = append(folders, records.HistoryID{Name: g.Name, Group: g.ID}.Folder(a.TimelineID))
+			folders = append(folders, records.HistoryID{Name: g.Name, Group: g.ID}.Folder(a.Reader.TimelineID))
 		}
 	}
-	listed, err := a.ListPieces(ctx, folders)
+	listed, err := a.Reader.ListPieces(ctx, folders)
 	a.Histories = append(a.Histories, withPackedPieces(listed, nil)...)
 	return err
 }
@@ -415,13 +415,13 @@ func (a *Account) listUnannounced(ctx context.Context) error {
 // an earlier keyspace of the name in its location.
 func (a *Account) addVanished(ctx context.Context) error {
 	a.vanished = map[records.HistoryID]bool{}
-	known, expiry := a.ByID(), a.NewExpiryCheck(a.newest.View)
+	known, expiry := a.ByID(), a.Reader.NewExpiryCheck(a.newest.View)
 	for id := range a.Recorded.Entries {
 		history := known[id]
 		if id.Name == "" || !a.selects(id.Name) || (history != nil && history.hasData()) {
 			continue
 		}
-		recorded := &History{a.Recorded.Pieces(a.TimelineID, id)}
+		recorded := &History{a.Recorded.Pieces(a.Reader.TimelineID, id)}
 		if len(recorded.history()) == 0 {
 			continue
 		}

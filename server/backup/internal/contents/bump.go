@@ -20,22 +20,22 @@ import (
 //
 // Do not use the result together with RestoreOptions.Renumber, which replaces those long revisions
 // by short ones.
-func (r *Reader) RevisionBump(ctx context.Context, name string, saved, live int64) (int64, error) {
+func (l *Lister) RevisionBump(ctx context.Context, name string, saved, live int64) (int64, error) {
 	// If the running keyspace has a short revision that stems from the clock, add no bump. The
 	// keyspace may have been renumbered so recently that the backup has only its long revisions,
 	// and a bump above those would make the revisions long again.
 	if revisions.FromClock(live) {
 		return 0, nil
 	}
-	seen, err := r.LastRevisions(ctx, name)
+	seen, err := l.LastRevisions(ctx, name)
 	return revisions.BumpAbove(seen[name], saved), err
 }
 
 // LastRevisions returns, by name, the revisions at which keyspaces end in the backup, oldest first.
 // Several keyspaces may have had one name in turn. It covers the given name, or all names if that
 // is empty. It needs no private key to decrypt the backup. It is for `flotilla cluster restore`.
-func (r *Reader) LastRevisions(ctx context.Context, name string) (map[string][]revisions.Seen, error) {
-	a, err := r.ReadAccount(ctx, Question{Names: []string{name}, Need: NewestState})
+func (l *Lister) LastRevisions(ctx context.Context, name string) (map[string][]revisions.Seen, error) {
+	a, err := l.reader.ReadAccount(ctx, Question{Names: []string{name}, Need: NewestState})
 	if err != nil {
 		return nil, err
 	}

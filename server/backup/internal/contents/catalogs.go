@@ -128,62 +128,26 @@ func (r *Reader) LastCatalog(ctx context.Context, snapshots []Piece) (c savedCat
 	return c, faults, err
 }
 
-// catalogAt returns the catalog of the given time. Like lastCatalog, it also returns the errors of
-// the snapshots that it had to skip.
-//
-// That is the last snapshot before the time. But a catalog is saved some seconds after it has
-// changed, or after an outage of the bucket, so that one may lack a group that existed by then. The
-// next snapshot therefore supplies the groups if it has further ones and has lost none. The
-// settings remain those of the earlier one.
-func (p *Plan) catalogAt(ctx context.Context, snapshots []Piece, at time.Time) (savedCatalog, []error, error) {
-	// snapshots[i], if it exists, is the first one after the time. If it is missing or unusable,
-	// lastCatalog falls back to one from before the time. There is then nothing to choose between,
-	// and neither is there if no snapshot precedes the time (i is 0).
-	i := countSavedBy(snapshots, at)
-	after, faults, err := p.LastCatalog(ctx, snapshots[:min(i+1, len(snapshots))])
-	if err != nil || i == 0 || after.savedAt <= at.UnixMilli() {
-		return after, faults, err
-	}
-	before, faults, err := p.LastCatalog(ctx, snapshots[:i])
-	if isPieceError(err) {
-		return after, []error{err}, nil
-	} else if err != nil {
-		return before, faults, err
-	}
-	if after.previous > before.State.Index {
-		p.addWarning(wholeCluster, "the settings date from %s, because the next catalogs are no longer in the backup",
-			FormatTime(before.savedAt))
-	}
-	if DeletionMark(before.View) == DeletionMark(after.View) && hasFurtherGroups(after.View, before.View) {
-		for i := range after.Groups {
-			if earlier, found := before.FindGroup(after.Groups[i].ID); found {
-				after.Groups[i].Settings = earlier.Settings
-			}
-		}
-		return after, faults, nil
-	}
-	// A catalog that was skipped already explains a gap.
-	if lost := p.checkNoneLostBetween(before, after); lost != nil && len(faults) == 0 {
-		faults = append(faults, lost)
-	}
-	return before, faults, nil
-}
-
-// hasFurtherGroups reports whether later has a group that earlier lacks, or has under another name,
-// or routes the keys of kv otherwise.
-func hasFurtherGroups(later, earlier *catalog.View) bool {
-	for g := range later.Live() {
-		if was, found := earlier.FindGroup(g.ID); !found || was.Name != g.Name {
-			return true
-		}
-	}
-	return later.Routing.Version != earlier.Routing.Version
-}
-
 // countSavedBy returns how many of the snapshots were saved by that time. The zero time stands for
 // now.
 func countSavedBy(snapshots []Piece, at time.Time) int {
 	return sort.Search(len(snapshots), func(i int) bool {
 		return !at.IsZero() && snapshots[i].Last > at.UnixMilli()
 	})
+}
+
+// MustBeStored reports whether the backup is incomplete without the group g of the catalog view.
+// Other keyspaces that are set aside get uploaded too, but they go soon, or may have no replica.
+func MustBeStored(view *catalog.View, g *catalog.Group) bool {
+	return !g.Stage().IsSetAside() || (g.Stage() == stage.Kept && recordsTenures(view))
+}
+
+// isPermanentKeyspace reports whether g is a keyspace whose name is not a temporary one.
+func isPermanentKeyspace(g *catalog.Group) bool { return g.Stage() == stage.Live }
+
+// mayPrecedeDeletion reports whether catalogs[i] may be the last that has some group.
+func mayPrecedeDeletion(catalogs []Piece, i int) bool {
+	// The mark in a key may be one catalog late (see deletionMark), so only the catalog after the
+	// next one shows that nothing was deleted.
+	return i+2 >= len(catalogs) || catalogs[i].Revision != catalogs[i+2].Revision
 }

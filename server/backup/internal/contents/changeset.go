@@ -89,11 +89,11 @@ func (c *ChangeSet) closeState() error {
 	return s.Close()
 }
 
-// ChangeSet reads what q asks for. As in a Moment, a revision is that of the last keyspace of the
+// ReadChangeSet reads what q asks for. As in a Moment, a revision is that of the last keyspace of the
 // name that has had it. It fails unless one chain of one of q.Groups leads through all the
 // revisions. Errors are ErrOtherTenant, and those of Restore. It is exported for flotilla's own
 // packages.
-func (r *Reader) ChangeSet(ctx context.Context, q ChangeQuery) (set *ChangeSet, err error) {
+func ReadChangeSet(ctx context.Context, r *Replayer, q ChangeQuery) (set *ChangeSet, err error) {
 	if err := catalog.CheckKeyspaceName(q.Name); err != nil {
 		return nil, err
 	}
@@ -101,31 +101,31 @@ func (r *Reader) ChangeSet(ctx context.Context, q ChangeQuery) (set *ChangeSet, 
 		return nil, fmt.Errorf("%w: there are no revisions from %d to %d", ErrNoMoment, q.First, q.Last)
 	}
 	asked := Question{Names: []string{q.Name}, moment: Moment{Revision: q.Last}, Need: WholeHistory, waits: true}
-	err = r.Consult(ctx, asked, func(a *Account) (err error) {
-		set, err = a.readChangeSet(ctx, q)
+	err = r.reader.Consult(ctx, asked, func(a *Account) (err error) {
+		set, err = readChangeSetIn(ctx, a, r, q)
 		return err
 	})
 	return set, err
 }
 
-// readChangeSet makes one attempt at q. It returns either a set or an error.
-func (a *Account) readChangeSet(ctx context.Context, q ChangeQuery) (*ChangeSet, error) {
-	source, err := a.planKeyspace(ctx, a.Histories, Moment{Revision: q.Last})
+// readChangeSetIn makes one attempt at q. It returns either a set or an error.
+func readChangeSetIn(ctx context.Context, a *Account, r *Replayer, q ChangeQuery) (*ChangeSet, error) {
+	source, err := planKeyspace(ctx, a, a.Histories, Moment{Revision: q.Last})
 	if err != nil {
 		return nil, err
 	}
 	if group := source.chain.base.Group; !slices.Contains(q.Groups, group) {
 		return nil, fmt.Errorf("%w: at revision %d, %s was group %d", ErrOtherTenant, q.Last, q.Name, group)
 	}
-	c, err := source.History.chainThrough(q.First, q.Last)
+	c, err := chainThrough(source.History, q.First, q.Last)
 	if err != nil {
 		return nil, err
 	}
-	s, err := a.replayThrough(ctx, source.History, c, q)
+	s, err := r.replayThrough(ctx, source.History, c, q)
 	if err != nil {
 		return nil, err
 	}
-	changes, err := templist.New[KeyChange](a.TempDir)
+	changes, err := templist.New[KeyChange](r.Scratch.Dir)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("%w: %w", ErrScratch, err), s.Close())
 	}
@@ -143,7 +143,7 @@ func (a *Account) readChangeSet(ctx context.Context, q ChangeQuery) (*ChangeSet,
 
 // chainThrough returns the chain from the last base before the revision first. It fails unless that
 // chain reaches the revision last.
-func (history *History) chainThrough(first, last int64) (chain, error) {
+func chainThrough(history *History, first, last int64) (chain, error) {
 	bases := history.OfKind(records.KindBase)
 	for _, base := range slices.Backward(bases) {
 		if base.Revision >= first {
@@ -162,7 +162,7 @@ func (history *History) chainThrough(first, last int64) (chain, error) {
 
 // replayThrough replays the chain target until it has the revisions of q. Where a piece is
 // unusable, it tries other pieces of the history, as replayWithFallback does.
-func (r *Reader) replayThrough(ctx context.Context, history *History, target chain, q ChangeQuery) (*State, error) {
+func (r *Replayer) replayThrough(ctx context.Context, history *History, target chain, q ChangeQuery) (*State, error) {
 	if _, err := r.checkSpace(ctx, []chain{target}, Moment{Revision: q.Last}); err != nil {
 		return nil, err
 	}
@@ -186,7 +186,7 @@ func (r *Reader) replayThrough(ctx context.Context, history *History, target cha
 
 // replayWholeEntries replays c up to the end of the log entry that reaches a revision. Unlike
 // replay it never stops within an entry, so the state can be advanced further.
-func (r *Reader) replayWholeEntries(ctx context.Context, c chain, revision int64) (*State, error) {
+func (r *Replayer) replayWholeEntries(ctx context.Context, c chain, revision int64) (*State, error) {
 	s, err := r.loadBase(ctx, c.base)
 	if err != nil {
 		return nil, err

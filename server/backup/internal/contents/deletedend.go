@@ -22,7 +22,7 @@ var ErrEndsBeforeDeletion = errors.New("its last writes are missing")
 // checkReachesDeletion fails if the keyspace id is deleted, and end, its last state in the backup,
 // is not known to be the state in which it was deleted. A restore needs no catalog, so one that is
 // damaged is no error.
-func (a *Account) checkReachesDeletion(ctx context.Context, id records.HistoryID, end mvccwire.Summary) error {
+func checkReachesDeletion(ctx context.Context, a *Account, id records.HistoryID, end mvccwire.Summary) error {
 	if a.newest.View == nil || a.newest.Level() < level.Version11 {
 		return nil
 	}
@@ -36,7 +36,7 @@ func (a *Account) checkReachesDeletion(ctx context.Context, id records.HistoryID
 	// The deletion has waited for a catalog with the revisions. If the bucket has lost that, it has
 	// lost uploads from the very time of the last writes.
 	hadRevisions := row.next.View != nil && row.in.Level() >= level.Version11
-	if hadRevisions && row.Last.Revision == 0 && a.checkNoneLostBetween(row.in, row.next) != nil {
+	if hadRevisions && row.Last.Revision == 0 && a.Reader.checkNoneLostBetween(row.in, row.next) != nil {
 		return fmt.Errorf("%w: uploads from just before the deletion of keyspace %s are missing, "+
 			"and may have had its last writes; --revision %d gives what is left", ErrNoMoment, id.Name, end.Revision)
 	}

@@ -15,13 +15,6 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// LookAhead is how far a restore at least reads commands past its point in time, in milliseconds,
-// to see whether their times go backwards. For later pieces it relies on their first and last
-// times, which are known without reading them. A sorting keeps falls visible there (splitRun).
-// The exception is a fall between two sortings, if the first section of the later one overlaps the
-// earlier one. The first time of that object belongs to an index before the fall.
-const LookAhead = 10 * 60 * 1000
-
 // recoveryLead bounds the time from the first command after an outage to the recovery's own, in
 // milliseconds. Commands that only a survivor had come first, and may be dated that late.
 const recoveryLead = 60 * 1000
@@ -48,7 +41,7 @@ var ErrClock = fmt.Errorf("%w with certainty", ErrNoMoment)
 // checkTimes returns errClock if a wrong clock leaves it in doubt whether s is the state at the
 // requested time (at). s is the result of replaying the chain c up to that time, and the timeline
 // (times) has recorded the commands of that replay.
-func (r *Reader) checkTimes(
+func (r *Replayer) checkTimes(
 	ctx context.Context,
 	history *History,
 	c chain,
@@ -84,7 +77,7 @@ func (r *Reader) checkTimes(
 // end, because releases up to 0.6 sort falls into the middle of an object. That costs at most the
 // changes of one sorting. The restore itself does not need those commands, so an unusable piece is
 // no error.
-func (r *Reader) readAhead(ctx context.Context, c chain, index wire.Index, times *TimeOrder) error {
+func (r *Replayer) readAhead(ctx context.Context, c chain, index wire.Index, times *TimeOrder) error {
 	// Tell the timeline that the replay has reached index.
 	times.consumePieces(index, commandsSeen)
 	rest := piecesAfter(c.changes, index)
@@ -98,7 +91,7 @@ func (r *Reader) readAhead(ctx context.Context, c chain, index wire.Index, times
 	// lastRead is the section that was read last, and rollBack takes its times out again.
 	var lastRead records.Extent
 	rollBack := func() {}
-	err := r.ReadPieces(ctx, rest, func(e records.Extent, content io.Reader) error {
+	err := r.reader.ReadPieces(ctx, rest, func(e records.Extent, content io.Reader) error {
 		lastRead, rollBack = e, times.checkpoint()
 		err := records.ReadChanges(content, func(c records.Change) error {
 			if c.Index <= index {
@@ -148,7 +141,7 @@ func (r *Reader) readAhead(ctx context.Context, c chain, index wire.Index, times
 // for 10:30 are the revisions after the commands 7, 8 and 9.
 //
 // It finds them by replaying the commands. complete says that the replay has reached all of them.
-func (r *Reader) choicesAt(
+func (r *Replayer) choicesAt(
 	ctx context.Context,
 	history *History,
 	f fall,
@@ -255,12 +248,12 @@ func explainTimes(histories []*History, m Moment, err error) error {
 // show which of them was current at the requested time. It checks group 0, and the groups for which
 // the plan has picked a snapshot.
 func (p *Plan) checkSnapshotTimes() {
-	for _, id := range slices.Sorted(maps.Keys(p.Groups)) {
+	for _, id := range slices.Sorted(maps.Keys(p.Account.Groups)) {
 		_, used := p.Snapshots[id]
 		if p.moment.Time.IsZero() || (!used && id != wire.MetadataGroup) {
 			continue
 		}
-		if f, found := NewTimeOrder(&History{p.StoredSnapshots(id)}).fallAt(p.moment.Time); found {
+		if f, found := NewTimeOrder(&History{p.Account.StoredSnapshots(id)}).fallAt(p.moment.Time); found {
 			what := fmt.Sprint("group ", id)
 			if id == wire.MetadataGroup {
 				what = "the list of keyspaces"

@@ -45,7 +45,7 @@ type fallback struct {
 //     or nil if there is none.
 //   - errClock means that the times recorded in the backup are in doubt. The state is the one that
 //     those times select, which may not be the one at m.
-func (r *Reader) replayWithFallback(
+func (r *Replayer) replayWithFallback(
 	ctx context.Context,
 	history *History,
 	target chain,
@@ -117,7 +117,7 @@ func (f *fallback) next() (chain, bool) {
 		// There are two proofs that a base is not later than the moment. Either the keyspace had
 		// already reached the base's index by the moment. Or the base's own time or revision is not
 		// after the moment, and the base lies within the target chain.
-		if base.To <= reachedIndex || (base.To <= f.target.End.To && !f.moment.precedes(base)) {
+		if base.To <= reachedIndex || (base.To <= f.target.End.To && !base.IsAfter(f.moment)) {
 			return f.usable.chainFrom(base), true
 		}
 	}
@@ -153,7 +153,7 @@ func (f *fallback) reachesMoment(c chain, s *State) bool {
 	// is still known. c must also have reached the target's base, since the moment is not before
 	// that base.
 	return c.End.To >= f.target.base.To && slices.ContainsFunc(f.bad, func(p Piece) bool {
-		return p.Kind == records.KindChanges && p.From <= c.End.To && c.End.To < p.To && f.moment.precedes(p)
+		return p.Kind == records.KindChanges && p.From <= c.End.To && c.End.To < p.To && p.IsAfter(f.moment)
 	})
 }
 

@@ -191,3 +191,13 @@ func BadSectionsIn(stored io.Reader, sections []records.LocatedSection) (bad []r
 	}
 	return bad, nil
 }
+
+// errHole means that commands are missing between two sections of an object, although the checksums
+// of the sections are right.
+var errHole = fmt.Errorf("%w: it lacks the commands", ErrDamaged)
+
+// ErrDiffers says that the commands in a backup do not lead to the state that the keyspace had.
+var ErrDiffers = errors.New("the hashes differ")
+
+// ErrScratch says that Source.TempDir cannot be written, or is too small for a keyspace.
+var ErrScratch = errors.New("not enough temporary disk space")

@@ -16,7 +16,7 @@ import (
 func (p *Plan) FurthestState(ctx context.Context, id wire.GroupID) (s *State, fault string, err error) {
 	source := p.Keyspaces[id]
 	err = reread(ctx, func() (err error) {
-		s, err = p.replayWithFallback(ctx, source.History, source.chain, p.moment)
+		s, err = p.replayer.replayWithFallback(ctx, source.History, source.chain, p.moment)
 		// isPieceError and IsUnsound both mean that data in the backup is damaged or missing.
 		needsOlderPieces := isPieceError(err) || IsUnsound(err) || (s != nil && s.timesFall)
 		if source.fromInventory && needsOlderPieces {
@@ -28,7 +28,7 @@ func (p *Plan) FurthestState(ctx context.Context, id wire.GroupID) (s *State, fa
 		if !isTransient(err) {
 			return err
 		}
-		if err := p.relist(ctx, source.History); err != nil {
+		if err := p.Account.Reader.relist(ctx, source.History); err != nil {
 			return err
 		}
 		if c, lost := p.chainOf([]*History{source.History}); lost == nil && c.End.To >= source.chain.End.To {
@@ -62,7 +62,7 @@ func (p *Plan) replayListed(ctx context.Context, source *keyspaceSource, failed 
 			return nil, err
 		}
 	}
-	if err := p.relist(ctx, source.History); err != nil {
+	if err := p.Account.Reader.relist(ctx, source.History); err != nil {
 		return nil, err
 	}
 
@@ -71,9 +71,9 @@ func (p *Plan) replayListed(ctx context.Context, source *keyspaceSource, failed 
 	if err != nil {
 		return nil, err
 	}
-	s, err := p.replayWithFallback(ctx, source.History, c, p.moment)
+	s, err := p.replayer.replayWithFallback(ctx, source.History, c, p.moment)
 	if err == nil && (p.moment.Time.IsZero() || s.Latest) {
-		_, err = p.completeUntil(c)
+		_, err = p.Account.completeUntil(c)
 	}
 	return s, err
 }

@@ -3,15 +3,20 @@ package contents
 import (
 	"bufio"
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
+	"slices"
 	"strings"
 
 	"filippo.io/age"
 	"filippo.io/age/armor"
 
 	"flotilla/internal/util/textutil"
+	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/records"
 )
 
 const (
@@ -60,4 +65,38 @@ func readIdentityText(path string) (string, error) {
 		return "", errors.New("the file is encrypted: decrypt it with `age -d`")
 	}
 	return textutil.ReadAll(r, maxIdentityBytes)
+}
+
+// GroupKey returns the encryption key of the last snapshot of a group of kv, or nil if the snapshot
+// is not encrypted. The encryption (age) gives each file a key of its own, so a node that gets this
+// key can open nothing else. GroupKey learns the key by decrypting the snapshot through a
+// keyRecorder.
+func (r *Reader) GroupKey(ctx context.Context, id wire.GroupID) (fileKey []byte, _ error) {
+	newest, found, err := r.NewestSnapshot(ctx, id)
+	if err != nil || !found {
+		return nil, err
+	}
+	private := r.Identities
+	defer func() { r.Identities = private }()
+	r.Identities = nil
+	for _, identity := range private {
+		r.Identities = append(r.Identities, keyRecorder{identity, &fileKey})
+	}
+	err = r.ReadPieces(ctx, []Piece{newest}, func(records.Extent, io.Reader) error { return nil })
+	return fileKey, err
+}
+
+// keyRecorder wraps a private key, which age calls an identity. When it opens a file, it stores
+// that file's key in fileKey.
+type keyRecorder struct {
+	age.Identity
+	fileKey *[]byte
+}
+
+func (k keyRecorder) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
+	fileKey, err := k.Identity.Unwrap(stanzas)
+	if err == nil {
+		*k.fileKey = slices.Clone(fileKey)
+	}
+	return fileKey, err
 }

@@ -3,7 +3,6 @@ package contents
 import (
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
 )
@@ -42,45 +41,6 @@ func (r *Reader) dropMixedNames(
 		}
 	}
 	return intact, faults
-}
-
-// checkEnds checks the plan p of a restore for truncated keyspaces. It compares the end of each
-// chain that the restore will replay with the keyspace's watermark, and adds a fault for each
-// truncated keyspace. It also adds one warning that names all keyspaces which are not known to be
-// complete up to the requested time.
-func (p *Plan) checkEnds() {
-	var uncertain []string
-	// at is the requested time, or zero if none was given. earliest becomes the time up to which
-	// all keyspaces are complete.
-	at, earliest := p.moment.Time, p.moment.Time
-	for _, id := range slices.Sorted(maps.Keys(p.Keyspaces)) {
-		c := p.Keyspaces[id].chain
-		if c.afterGap != nil {
-			// The chain ends at a hole. That is not the end of the keyspace, so the watermark says
-			// nothing about it.
-			continue
-		}
-		// until is the time up to which the chain is known to have every write. err says that the
-		// keyspace is truncated.
-		until, err := p.completeUntil(c)
-		switch {
-		case !at.IsZero() && !at.After(until):
-			// The chain has every write up to the requested time.
-		case err != nil:
-			p.addFault(id, fmt.Errorf("keyspace %s ends early: %w", c.base.Name, err))
-		case !at.IsZero():
-			// The requested time is after until, so writes in between may be missing.
-			uncertain = append(uncertain, c.base.Name)
-			if until.Before(earliest) {
-				earliest = until
-			}
-		}
-	}
-
-	if len(uncertain) > 0 {
-		p.addWarning(wholeCluster, "the backup of %s is known to be complete only up to %s: a later write may be missing",
-			AbbreviateNames(uncertain), FormatTime(earliest.UnixMilli()))
-	}
 }
 
 // lostEnd returns an error if the history's newest chain has no gap, but ends before its watermark.

@@ -490,32 +490,3 @@ func (v *Inventory) IsMerged() bool {
 	}
 	return len(v.Replaces) <= 1
 }
-
-// dropFromInventory removes the groups ids, whose objects are purged from the backup, from the
-// inventory. That cannot be left to the next audit, because only the current timeline is audited.
-func (r *Reader) dropFromInventory(ctx context.Context, ids []wire.GroupID) error {
-	v, err := r.ReadInventory(ctx)
-	// The readable parts of an unusable inventory would show the purged keyspaces as lost.
-	if err != nil && !errors.Is(err, ErrInventoryUnusable) {
-		return err
-	}
-
-	rest := v.With(nil)
-	maps.DeleteFunc(rest.Entries, func(id records.HistoryID, _ []records.InventoryEntry) bool {
-		return slices.Contains(ids, id.Group)
-	})
-	if len(rest.Entries) == len(v.Entries) {
-		return nil
-	}
-
-	key, err := rest.put(ctx, r.Bucket, r.TimelineID)
-	if err == nil {
-		// Keep the old parts if the nodes could not read the new one, because of its owner in the
-		// file system.
-		err = r.checkOwner(key)
-	}
-	if err != nil {
-		return fmt.Errorf("store the inventory: %w", err)
-	}
-	return rest.DeleteReplaced(ctx, r.Bucket)
-}

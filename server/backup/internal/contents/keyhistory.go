@@ -122,23 +122,24 @@ func (h *KeyHistory) Close() error { return h.entries.Close() }
 // ErrOtherTenant says that a moment is one at which a name belonged to another tenant.
 var ErrOtherTenant = errors.New("the name belonged to another tenant then")
 
-// KeyHistory lists the changes that q asks for. It fails if q.Since or q.Until is in doubt because
+// ReadKeyHistory lists the changes that q asks for. It fails if q.Since or q.Until is in doubt because
 // of a wrong clock, and if the name belonged to a keyspace outside q.Groups in between. q.Since
 // includes its whole millisecond, even with Source.ExactTimes. Errors are ErrOtherTenant, and those
 // of Restore. It is exported for flotilla's own packages.
-func (r *Reader) KeyHistory(ctx context.Context, q KeyQuery) (h *KeyHistory, err error) {
+func ReadKeyHistory(ctx context.Context, r *Replayer, q KeyQuery) (h *KeyHistory, err error) {
 	if err := catalog.CheckKeyspaceName(q.Name); err != nil {
 		return nil, err
 	}
 	asked := Question{Names: []string{q.Name}, group: q.Only, Need: WholeHistory, waits: true}
-	err = r.Consult(ctx, asked, func(a *Account) error {
+	err = r.reader.Consult(ctx, asked, func(a *Account) error {
 		// A try that fails may have listed damaged data, so each has a list of its own.
-		entries, err := templist.New[Entry](r.TempDir)
+		entries, err := templist.New[Entry](r.Scratch.Dir)
 		if err != nil {
 			return fmt.Errorf("%w: %w", ErrScratch, err)
 		}
 		h = &KeyHistory{entries: entries}
-		if err := cmp.Or(a.readKeyHistory(ctx, q, h), entries.Flush()); err != nil {
+		search := keySearch{account: a, replayer: r, query: q, out: h}
+		if err := cmp.Or(search.run(ctx), entries.Flush()); err != nil {
 			return errors.Join(wrapScratchError(err), entries.Close())
 		}
 		return nil
@@ -159,20 +160,29 @@ type leg struct {
 	chain
 }
 
-// readKeyHistory fills in h.
-func (a *Account) readKeyHistory(ctx context.Context, q KeyQuery, h *KeyHistory) error {
-	histories, err := a.unmixedUpTo(ctx, a.Histories, Moment{Time: q.Until})
+// keySearch is one attempt to answer a KeyQuery, from one account of the backup.
+type keySearch struct {
+	account  *Account
+	replayer *Replayer
+	query    KeyQuery
+	out      *KeyHistory
+}
+
+// run fills in s.out.
+func (s *keySearch) run(ctx context.Context) error {
+	a, q, h := s.account, s.query, s.out
+	histories, err := a.Reader.unmixedUpTo(ctx, a.Histories, Moment{Time: q.Until})
 	if err != nil {
 		return err
 	}
-	legs, err := a.chooseLegs(ctx, histories, q)
+	legs, err := s.chooseLegs(ctx, histories)
 	if err != nil {
 		return err
 	}
 
 	wasElsewhere := false
 	for i, l := range legs {
-		x := keyReplay{Reader: a.Reader, query: q, out: h, isListing: i > 0}
+		x := keyReplay{replayer: s.replayer, query: q, out: h, isListing: i > 0}
 		marker := Entry{Kind: EntryBegin}
 		switch {
 		case i == 0:
@@ -196,7 +206,7 @@ func (a *Account) readKeyHistory(ctx context.Context, q KeyQuery, h *KeyHistory)
 		if stopped {
 			continue
 		}
-		if err := a.judgeEnd(ctx, l, x.last, q.Until, h); err != nil {
+		if err := s.judgeEnd(ctx, l, x.last); err != nil {
 			return err
 		}
 	}
@@ -205,7 +215,8 @@ func (a *Account) readKeyHistory(ctx context.Context, q KeyQuery, h *KeyHistory)
 
 // judgeEnd is called when l is listed to its end, the state last. It sets h.Complete, and notes the
 // changes that are known to be missing between that end and until.
-func (a *Account) judgeEnd(ctx context.Context, l leg, last mvccwire.Summary, until time.Time, h *KeyHistory) error {
+func (s *keySearch) judgeEnd(ctx context.Context, l leg, last mvccwire.Summary) error {
+	a, until, h := s.account, s.query.Until, s.out
 	complete, lost := TimeAt(l.End.Last), error(nil)
 	if l.afterGap == nil {
 		complete, lost = a.completeUntil(l.chain)
@@ -225,16 +236,16 @@ func (a *Account) judgeEnd(ctx context.Context, l leg, last mvccwire.Summary, un
 		h.lacks("the changes of %s after revision %d at %s were uploaded, but are missing", name, l.End.Revision, end)
 		return nil
 	}
-	if err := a.UnreadableSince(complete.UnixMilli()); err != nil {
+	if err := a.Reader.UnreadableSince(complete.UnixMilli()); err != nil {
 		return fmt.Errorf("%w; --until %s lists the changes before that", err, end)
 	}
-	if err := a.checkReachesDeletion(ctx, l.history.ID(), last); errors.Is(err, ErrNoMoment) {
+	if err := checkReachesDeletion(ctx, a, l.history.ID(), last); errors.Is(err, ErrNoMoment) {
 		h.lacks("the backup of %s ends at revision %d at %s, and lacks uploads from before its deletion",
 			name, last.Revision, end)
 	} else if err != nil {
 		return err
 	}
-	absence, err := a.absenceAtEnd(ctx, l.base.Group)
+	absence, err := absenceAtEnd(ctx, a, l.base.Group)
 	if absence != nil {
 		h.lacks("%s was deleted or replaced after %s, while the backup was stopped or at another location", name, end)
 	}
@@ -249,12 +260,12 @@ func (h *KeyHistory) lacks(format string, args ...any) {
 }
 
 // legsOf returns the chains of the histories of one name, in the order in which they had the name.
-func (a *Account) legsOf(ctx context.Context, histories []*History) (legs []leg, _ error) {
+func legsOf(ctx context.Context, a *Account, histories []*History) (legs []leg, _ error) {
 	for i, history := range histories {
 		for _, c := range history.Chains() {
 			l := leg{history, c}
 			if i+1 < len(histories) {
-				if isLeftOver, err := a.isLeftOver(ctx, l); err != nil {
+				if isLeftOver, err := isLeftOver(ctx, a, l); err != nil {
 					return nil, err
 				} else if isLeftOver {
 					continue
@@ -268,7 +279,7 @@ func (a *Account) legsOf(ctx context.Context, histories []*History) (legs []leg,
 
 // isLeftOver reports whether l is only a base that was taken after its keyspace had lost the name,
 // as when the backup moves. The backup has nothing of the name from that base until the next chain.
-func (a *Account) isLeftOver(ctx context.Context, l leg) (bool, error) {
+func isLeftOver(ctx context.Context, a *Account, l leg) (bool, error) {
 	if len(l.changes) > 0 || !a.hasTenures() {
 		return false, nil
 	}
@@ -280,8 +291,9 @@ func (a *Account) isLeftOver(ctx context.Context, l leg) (bool, error) {
 }
 
 // chooseLegs returns the chains that cover the times of q. There is at least one.
-func (a *Account) chooseLegs(ctx context.Context, histories []*History, q KeyQuery) ([]leg, error) {
-	all, err := a.legsOf(ctx, histories)
+func (s *keySearch) chooseLegs(ctx context.Context, histories []*History) ([]leg, error) {
+	a, q := s.account, s.query
+	all, err := legsOf(ctx, a, histories)
 	if err != nil {
 		return nil, err
 	}
@@ -318,7 +330,7 @@ func (a *Account) chooseLegs(ctx context.Context, histories []*History, q KeyQue
 		return nil, err
 	}
 	if q.Only == 0 && beginsAfter(q.Since)(legs[0]) {
-		return legs, a.checkNoneRemoved(ctx, q, legs[0])
+		return legs, checkNoneRemoved(ctx, a, q, legs[0])
 	}
 	return legs, nil
 }
@@ -333,12 +345,12 @@ func indexOrEnd(legs []leg, matches func(leg) bool) int {
 
 // checkNoneRemoved is called if the backup has no state as early as q.Since. It fails if a saved
 // catalog shows that another keyspace than that of first had the name then, and has been purged.
-func (a *Account) checkNoneRemoved(ctx context.Context, q KeyQuery, first leg) error {
+func checkNoneRemoved(ctx context.Context, a *Account, q KeyQuery, first leg) error {
 	earlier := a.Catalogs[:countSavedBy(a.Catalogs, q.Since)]
 	if len(earlier) == 0 {
 		return nil
 	}
-	c, _, err := a.LastCatalog(ctx, earlier)
+	c, _, err := a.Reader.LastCatalog(ctx, earlier)
 	if isPieceError(err) {
 		return nil // A single keyspace can be read without a catalog.
 	} else if err != nil {

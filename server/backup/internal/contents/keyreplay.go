@@ -20,9 +20,9 @@ import (
 // applies the commands that share a time, and then reads their events from the temporary store, as
 // a watch would. That store never removes compacted history, so a compaction hides nothing.
 type keyReplay struct {
-	*Reader
-	query KeyQuery
-	out   *KeyHistory
+	replayer *Replayer
+	query    KeyQuery
+	out      *KeyHistory
 
 	state *State
 	// isListing says that the replay has reached query.Since. revision is the last whose events
@@ -39,10 +39,10 @@ type keyReplay struct {
 // base. stopped reports that l goes on after query.Until.
 func (x *keyReplay) run(ctx context.Context, l leg, marker Entry) (stopped bool, err error) {
 	c, laterBases := l.shortenedTo(x.query.Since, x.isListing)
-	if _, err := x.checkSpace(ctx, l.stagesFrom(c.base, x.query.Until), Moment{Time: x.query.Until}); err != nil {
+	if _, err := x.replayer.checkSpace(ctx, l.stagesFrom(c.base, x.query.Until), Moment{Time: x.query.Until}); err != nil {
 		return false, err
 	}
-	x.state, err = x.loadBase(ctx, c.base)
+	x.state, err = x.replayer.loadBase(ctx, c.base)
 	if err != nil {
 		return false, err
 	}
@@ -58,7 +58,7 @@ func (x *keyReplay) run(ctx context.Context, l leg, marker Entry) (stopped bool,
 
 	times := NewTimeOrder(l.history)
 	times.consumePieces(c.base.To, commandsUnread)
-	err = x.advance(ctx, x.state, c.changes, func(next records.Change) (bool, error) {
+	err = x.replayer.advance(ctx, x.state, c.changes, func(next records.Change) (bool, error) {
 		stopped = !x.query.Until.IsZero() && next.Time > x.query.Until.UnixMilli()
 		if stopped {
 			return false, nil
@@ -77,7 +77,7 @@ func (x *keyReplay) run(ctx context.Context, l leg, marker Entry) (stopped bool,
 			if err := x.listEvents(); err != nil {
 				return false, err
 			}
-			return true, x.rebase(ctx, x.state, base)
+			return true, x.replayer.rebase(ctx, x.state, base)
 		}
 		return true, nil
 	})
@@ -111,7 +111,7 @@ func (l leg) covers(base Piece) bool { return l.base.To <= base.To && base.To <=
 // stagesFrom returns the stages of l that a replay from base up to until passes through.
 func (l leg) stagesFrom(base Piece, until time.Time) []chain {
 	return slices.DeleteFunc(l.history.stages(), func(c chain) bool {
-		return c.base.To < base.To || !l.covers(c.base) || Moment{Time: until}.precedes(c.base)
+		return c.base.To < base.To || !l.covers(c.base) || c.base.IsAfter(Moment{Time: until})
 	})
 }
 
@@ -260,7 +260,7 @@ func (x *keyReplay) listMarker(marker Entry) error {
 // checkBounds fails if a wrong clock leaves it in doubt which commands of c lie between the two
 // times of the query. times has recorded the replay.
 func (x *keyReplay) checkBounds(ctx context.Context, c chain, times *TimeOrder) error {
-	if err := x.readAhead(ctx, c, x.state.Index, times); err != nil {
+	if err := x.replayer.readAhead(ctx, c, x.state.Index, times); err != nil {
 		return err
 	}
 	for _, at := range []time.Time{x.query.Since, x.query.Until} {

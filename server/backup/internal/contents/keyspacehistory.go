@@ -103,85 +103,6 @@ func (history *History) OfKind(k records.Kind) []Piece {
 	return pieces
 }
 
-// chain is a base together with the changes that follow it without a hole.
-type chain struct {
-	base    Piece
-	changes []Piece
-	// End has the index, the revision and the time that the chain reaches.
-	End records.Extent
-	// afterGap is the first piece beyond the end of the chain, or nil if there is none. The
-	// commands between the two are missing.
-	afterGap *Piece
-}
-
-// chainFrom returns the longest chain that begins with base.
-func (history *History) chainFrom(base Piece) chain {
-	c := chain{base: base, End: base.Extent}
-	c.followChanges(history.OfKind(records.KindChanges))
-	c.accountForBases(history.OfKind(records.KindBase))
-	return c
-}
-
-// followChanges extends c with the changes, which are in log order, up to the first hole.
-func (c *chain) followChanges(changes []Piece) {
-	for _, p := range changes {
-		if p.To <= c.End.To {
-			continue
-		}
-		if p.From > c.End.To {
-			c.afterGap = &p
-			break
-		}
-		p.after = c.End.To
-		// If p is more than ordinarySkew older than the piece before it, the leader's clock has
-		// been set back. The chain's end then takes p's lower time. Otherwise one wrong time in the
-		// future would remain the chain's end, whatever follows.
-		if n := len(c.changes); n > 0 && p.Last < c.changes[n-1].Last-OrdinarySkew {
-			c.End.Last = p.Last
-		}
-		c.changes = append(c.changes, p)
-		c.End.To = p.To
-		c.End.Revision = max(c.End.Revision, p.Revision)
-		c.End.Last = max(c.End.Last, p.Last)
-	}
-}
-
-// accountForBases corrects c.afterGap and the time of the chain's end with the history's bases.
-func (c *chain) accountForBases(bases []Piece) {
-	lastBaseTime := c.End.Last
-	for _, p := range bases {
-		if p.To <= c.End.To {
-			lastBaseTime = max(lastBaseTime, p.Last)
-		} else if c.afterGap == nil || p.First < c.afterGap.First || p.To == c.afterGap.From {
-			// A base beyond the end of the chain also shows a gap. It becomes afterGap in
-			// three cases:
-			//   - No piece after the gap is known yet.
-			//   - It is older than the known piece.
-			//   - The known piece continues right from this base. Its times may then be earlier
-			//     than the base's.
-			c.afterGap = &p
-		}
-	}
-
-	// A base within the chain may have been taken long after the last change. It shows that the
-	// last state still held at that time, so the chain extends to it. Before a gap it proves
-	// nothing: the base may come from a replica that was cut off, and had missed later commands.
-	if c.afterGap == nil {
-		c.End.Last = lastBaseTime
-	}
-}
-
-// Chains returns the longest chains of the history, oldest first. A gap separates each chain from
-// the next.
-func (history *History) Chains() (chains []chain) {
-	for _, base := range history.OfKind(records.KindBase) {
-		if n := len(chains); n == 0 || base.To > chains[n-1].End.To {
-			chains = append(chains, history.chainFrom(base))
-		}
-	}
-	return chains
-}
-
 // Moment is the point to which a keyspace is restored. The zero value stands for the latest state
 // in the backup.
 type Moment struct {
@@ -202,19 +123,6 @@ func TimeAt(ms int64) time.Time { return time.UnixMilli(ms).UTC() }
 // FormatTime formats a time for a message. It keeps the milliseconds, so that a user who gives that
 // time as a Moment gets the same state.
 func FormatTime(ms int64) string { return TimeAt(ms).Format("2006-01-02T15:04:05.000Z07:00") }
-
-// gapError returns the error for a moment that lies in the gap after c.
-func (c *chain) gapError() error {
-	return fmt.Errorf(
-		"%w: nothing leads from revision %d at %s to the object %s of %s; objects are missing, or the backup was restarted, "+
-			"or the bucket was unreachable for too long",
-		ErrNoMoment,
-		c.End.Revision,
-		FormatTime(c.End.Last),
-		c.afterGap.Object.Key,
-		FormatTime(c.afterGap.First),
-	)
-}
 
 // chooseChain returns the chain that reaches m with the shortest replay. histories are those of one
 // name, oldest first. It tries the newest history first, and in each history the newest base that
@@ -279,7 +187,7 @@ func (history *History) chainTo(m Moment) (_ chain, found bool, _ error) {
 
 	byRevision := m.Time.IsZero() && m.Revision != 0
 	for i, base := range slices.Backward(bases) {
-		if m.precedes(base) {
+		if base.IsAfter(m) {
 			continue
 		}
 		c := history.chainFrom(base)
@@ -308,6 +216,9 @@ func (history *History) chainTo(m Moment) (_ chain, found bool, _ error) {
 	}
 	return chain{}, false, nil
 }
+
+// IsAfter reports whether p comes after m (see Moment.precedes).
+func (p Piece) IsAfter(m Moment) bool { return m.precedes(p) }
 
 // precedes reports whether m comes before p. If m is a time, it is compared with the time of the
 // state for a base, and with the time of the first command for changes. If m is a revision, it is
@@ -341,7 +252,7 @@ func (m Moment) isListedFor(history *History) bool {
 func (history *History) isMissingBaseFor(m Moment) bool {
 	has := func(k records.Kind) bool {
 		return slices.ContainsFunc(history.Pieces, func(p Piece) bool {
-			return p.Kind == k && !m.precedes(p)
+			return p.Kind == k && !p.IsAfter(m)
 		})
 	}
 	// In a keyspace's first base, First is the earliest time at which the keyspace can have got its

@@ -18,14 +18,15 @@ import (
 // the end of the backup, which it lists anew, so the caller can wait for uploads first. If the
 // backup lacks some of that stretch, it sets set.Doubt. It may be called once. It is exported for
 // flotilla's own packages.
-func (r *Reader) FindLaterWrites(ctx context.Context, set *ChangeSet) error {
+func FindLaterWrites(ctx context.Context, r *Replayer, set *ChangeSet) error {
 	if set.Deletions == 0 {
 		return nil
 	}
 	asked := Question{Names: []string{set.query.Name}, Need: WholeHistory, waits: true}
-	err := r.Consult(ctx, asked, func(a *Account) error {
+	err := r.reader.Consult(ctx, asked, func(a *Account) error {
 		// A try that fails may have applied damaged commands, so the next one loads a base.
-		return errors.Join(a.findLaterWrites(ctx, set), set.closeState())
+		search := laterWriteSearch{account: a, replayer: r, set: set}
+		return errors.Join(search.run(ctx), set.closeState())
 	})
 	if IsUnsound(err) && !errors.Is(err, ErrKey) && !errors.Is(err, ErrScratch) {
 		set.Doubt = fmt.Errorf("the backup cannot show all writes after revision %d: %w", set.query.Last, err)
@@ -34,13 +35,23 @@ func (r *Reader) FindLaterWrites(ctx context.Context, set *ChangeSet) error {
 	return wrapScratchError(err)
 }
 
-func (a *Account) findLaterWrites(ctx context.Context, set *ChangeSet) error {
+// laterWriteSearch is one attempt of FindLaterWrites, from one account of the backup.
+type laterWriteSearch struct {
+	account  *Account
+	replayer *Replayer
+	set      *ChangeSet
+}
+
+// run replays the legs of the name from the set's last revision on, and fails at the first place
+// where writes may be missing.
+func (s *laterWriteSearch) run(ctx context.Context) error {
+	a, set := s.account, s.set
 	q := set.query
-	histories, err := a.unmixedUpTo(ctx, a.Histories, Moment{})
+	histories, err := a.Reader.unmixedUpTo(ctx, a.Histories, Moment{})
 	if err != nil {
 		return err
 	}
-	legs, err := a.legsOf(ctx, histories)
+	legs, err := legsOf(ctx, a, histories)
 	if err != nil {
 		return err
 	}
@@ -56,11 +67,11 @@ func (a *Account) findLaterWrites(ctx context.Context, set *ChangeSet) error {
 			return fmt.Errorf("%w: group %d of another tenant has had the name since", ErrNoMoment, l.base.Group)
 		}
 		if i > 0 {
-			if err := a.enterRestored(ctx, set, l); err != nil {
+			if err := s.enterRestored(ctx, l); err != nil {
 				return err
 			}
 		}
-		if err := a.searchLeg(ctx, set, l); err != nil {
+		if err := s.searchLeg(ctx, l); err != nil {
 			return err
 		}
 		set.EndGroup, set.EndRevision = l.base.Group, set.state.Revision
@@ -74,14 +85,14 @@ func (a *Account) findLaterWrites(ctx context.Context, set *ChangeSet) error {
 		case lost != nil:
 			return fmt.Errorf("%w: the objects after %s were uploaded, but are missing", ErrNoMoment, FormatTime(l.End.Last))
 		case first+i == len(legs)-1:
-			return a.UnreadableSince(complete.UnixMilli())
+			return a.Reader.UnreadableSince(complete.UnixMilli())
 		}
-		if err := a.checkReachesDeletion(ctx, l.history.ID(), set.state.Machine.Summary()); errors.Is(err, ErrNoMoment) {
+		if err := checkReachesDeletion(ctx, a, l.history.ID(), set.state.Machine.Summary()); errors.Is(err, ErrNoMoment) {
 			return fmt.Errorf("%w: the last uploads of the replaced %s are missing", ErrNoMoment, q.Name)
 		} else if err != nil {
 			return err
 		}
-		absence, err := a.absenceAtEnd(ctx, l.base.Group)
+		absence, err := absenceAtEnd(ctx, a, l.base.Group)
 		if err != nil {
 			return err
 		}
@@ -95,11 +106,12 @@ func (a *Account) findLaterWrites(ctx context.Context, set *ChangeSet) error {
 // enterRestored moves set.state to the first base of l, a keyspace that a restore has made. The
 // writes between the restore and that base are only in the base's history. The restore has
 // compacted at a revision that wrote nothing, so a compaction at any other has removed some.
-func (r *Reader) enterRestored(ctx context.Context, set *ChangeSet, l leg) (err error) {
+func (s *laterWriteSearch) enterRestored(ctx context.Context, l leg) (err error) {
+	set := s.set
 	if err := set.closeState(); err != nil {
 		return err
 	}
-	set.state, err = r.loadBase(ctx, l.base)
+	set.state, err = s.replayer.loadBase(ctx, l.base)
 	if err != nil {
 		return err
 	}
@@ -117,7 +129,8 @@ func (r *Reader) enterRestored(ctx context.Context, set *ChangeSet, l leg) (err 
 
 // searchLeg replays l from set.state, or from a base if that is nil, and marks the deleted keys
 // that are written.
-func (r *Reader) searchLeg(ctx context.Context, set *ChangeSet, l leg) error {
+func (s *laterWriteSearch) searchLeg(ctx context.Context, l leg) error {
+	set := s.set
 	stages := slices.DeleteFunc(l.history.stages(), func(c chain) bool { return !l.covers(c.base) })
 	for len(stages) > 1 && stages[1].base.Revision <= set.query.Last {
 		stages = stages[1:]
@@ -130,35 +143,37 @@ func (r *Reader) searchLeg(ctx context.Context, set *ChangeSet, l leg) error {
 		// when the changes outweigh the base keeps both within about twice their minimum.
 		// A state before the base, with the same revision, lacks commands that the stage lacks too.
 		if set.state == nil || set.state.Index < stage.base.To || replayed > stage.base.Size() {
-			if err := r.restartFrom(ctx, set, stage.base); err != nil {
+			if err := s.restartFrom(ctx, stage.base); err != nil {
 				return err
 			}
 			replayed = 0
 		}
 		rest := piecesAfter(stage.changes, set.state.Index)
-		if err := r.advance(ctx, set.state, rest, func(records.Change) (bool, error) { return true, nil }); err != nil {
+		if err := s.replayer.advance(ctx, set.state, rest, func(records.Change) (bool, error) { return true, nil }); err != nil {
 			return err
 		}
 		replayed += storedBytes(rest)
 	}
-	return r.markLaterWrites(ctx, set)
+	return s.markLaterWrites(ctx)
 }
 
 // restartFrom replaces set.state by a base, after it has noted the writes that the state shows.
-func (r *Reader) restartFrom(ctx context.Context, set *ChangeSet, base Piece) (err error) {
+func (s *laterWriteSearch) restartFrom(ctx context.Context, base Piece) (err error) {
+	set := s.set
 	if set.state != nil {
-		err = errors.Join(r.markLaterWrites(ctx, set), set.closeState())
+		err = errors.Join(s.markLaterWrites(ctx), set.closeState())
 	}
 	if err == nil {
-		set.state, err = r.loadBase(ctx, base)
+		set.state, err = s.replayer.loadBase(ctx, base)
 	}
 	return err
 }
 
 // markLaterWrites replaces the list of set by one in which the later writes that set.state shows
 // are marked too.
-func (r *Reader) markLaterWrites(ctx context.Context, set *ChangeSet) error {
-	marked, err := templist.New[KeyChange](r.TempDir)
+func (s *laterWriteSearch) markLaterWrites(ctx context.Context) error {
+	set := s.set
+	marked, err := templist.New[KeyChange](s.replayer.Scratch.Dir)
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrScratch, err)
 	}

@@ -7,8 +7,6 @@ import (
 	"maps"
 	"slices"
 
-	"flotilla/catalog"
-	"flotilla/internal/format/stage"
 	"flotilla/server/backup/internal/records"
 )
 
@@ -21,12 +19,12 @@ func (x *Verification) losses(ctx context.Context, a *Account) (map[string][]Ver
 		found[id.Name] = append(found[id.Name], Verdict{Span: span, Err: err})
 	}
 
-	unmixed, mixed := a.dropMixedNames(ctx, a.Histories, Moment{})
+	unmixed, mixed := a.Reader.dropMixedNames(ctx, a.Histories, Moment{})
 	for _, name := range slices.Sorted(maps.Keys(mixed)) {
 		add(records.HistoryID{Name: name}, 0, mixed[name])
 	}
 
-	inventoryEnds, err := a.inventoryEnds(ctx)
+	inventoryEnds, err := inventoryEnds(ctx, a)
 	if err != nil {
 		return nil, err
 	}
@@ -43,7 +41,7 @@ func (x *Verification) losses(ctx context.Context, a *Account) (map[string][]Ver
 			add(id, c.End.Revision, err)
 		} else if err := x.lostBeforeDeletion(history); err != nil {
 			add(id, c.End.Revision, err)
-		} else if inventoryEnds != nil && a.isHidden(history, inventoryEnds[id]) {
+		} else if inventoryEnds != nil && isHidden(a, history, inventoryEnds[id]) {
 			add(id, c.End.Revision, hiddenError(SubjectOf(history.Pieces[0].Extent)))
 		} else if ownershipOf(a.newest.View, id) == laterOwner && len(history.OfKind(records.KindEnded)) == 0 {
 			add(id, c.End.Revision, fmt.Errorf("%w: no saved catalog has keyspace %s as group %d, "+
@@ -51,7 +49,7 @@ func (x *Verification) losses(ctx context.Context, a *Account) (map[string][]Ver
 		}
 	}
 
-	for _, id := range a.baselessKeyspaces() {
+	for _, id := range baselessKeyspaces(a) {
 		// As in historiesToVerify, a kept keyspace is part of the latest state only if it runs.
 		isKept := ownershipOf(a.newest.View, id) == formerOwner
 		if x.Latest && x.Name == "" && isKept && !x.isRunning(a, id) {
@@ -85,7 +83,7 @@ func (x *Verification) lostPolicies(ctx context.Context, a *Account) (results []
 	if x.Name != "" {
 		for _, history := range x.HistoriesToVerify(a, x.Name) {
 			// Another verdict tells of a keyspace that no catalog has.
-			_, _, err := a.lastPolicy(ctx, history.ID())
+			_, _, err := policyFinder{a}.lastPolicy(ctx, history.ID())
 			if !errors.Is(err, ErrNoMoment) && note(LastPiece(a.Catalogs), err) != nil {
 				return nil, err
 			}
@@ -113,20 +111,20 @@ func (x *Verification) lostPolicies(ctx context.Context, a *Account) (results []
 
 // checkDeletion reads the catalogs on both sides of a deletion.
 func (x *Verification) checkDeletion(ctx context.Context, before, after Piece) error {
-	last, err := x.ReadCatalog(ctx, before)
+	last, err := x.reader.ReadCatalog(ctx, before)
 	if err != nil {
 		return err
 	}
 	x.noteDeletions(last.View)
-	next, err := x.ReadCatalog(ctx, after)
+	next, err := x.reader.ReadCatalog(ctx, after)
 	if err != nil {
 		return err
 	}
-	return x.checkNoneLostBetween(last, next)
+	return x.reader.checkNoneLostBetween(last, next)
 }
 
 // baselessKeyspaces returns the keyspaces of the saved catalog that have no data in the backup.
-func (a *Account) baselessKeyspaces() (ids []records.HistoryID) {
+func baselessKeyspaces(a *Account) (ids []records.HistoryID) {
 	if a.newest.View == nil {
 		return nil
 	}
@@ -141,16 +139,10 @@ func (a *Account) baselessKeyspaces() (ids []records.HistoryID) {
 	return ids
 }
 
-// MustBeStored reports whether the backup is incomplete without the group g of the catalog view.
-// Other keyspaces that are set aside get uploaded too, but they go soon, or may have no replica.
-func MustBeStored(view *catalog.View, g *catalog.Group) bool {
-	return !g.Stage().IsSetAside() || (g.Stage() == stage.Kept && recordsTenures(view))
-}
-
 // inventoryEnds returns where the histories end for a restore that relies on the inventory, or nil
 // if a restore would not. It is called after the listing of a, so no end may fall short of that.
-func (a *Account) inventoryEnds(ctx context.Context) (map[records.HistoryID]ListedEnd, error) {
-	v, err := a.ReadInventory(ctx)
+func inventoryEnds(ctx context.Context, a *Account) (map[records.HistoryID]ListedEnd, error) {
+	v, err := a.Reader.ReadInventory(ctx)
 	if errors.Is(err, ErrInventoryUnusable) || (err == nil && !v.Complete) {
 		return nil, nil
 	} else if err != nil {
@@ -162,7 +154,7 @@ func (a *Account) inventoryEnds(ctx context.Context) (map[records.HistoryID]List
 		name = a.Names[0]
 	}
 	ends := map[records.HistoryID]ListedEnd{}
-	err = a.EachKeyspace(ctx, name, NewestState, func(history *History) error {
+	err = a.Reader.EachKeyspace(ctx, name, NewestState, func(history *History) error {
 		ends[history.ID()] = history.End()
 		return nil
 	})
@@ -171,7 +163,7 @@ func (a *Account) inventoryEnds(ctx context.Context) (map[records.HistoryID]List
 
 // isHidden reports whether a restore would miss the last objects of a listed history, because the
 // inventory has it only up to end. It would not if a watermark or the saved catalog shows more.
-func (a *Account) isHidden(history *History, end ListedEnd) bool {
+func isHidden(a *Account, history *History, end ListedEnd) bool {
 	id := history.ID()
 	if end.IsZero() {
 		return history.hasData() && ownershipOf(a.newest.View, id) != presentOwner

@@ -34,7 +34,7 @@ func (e *MillisecondError) Error() string {
 }
 
 // mustBeExact reports whether at is to be refused if it shares its millisecond with a write.
-func (r *Reader) mustBeExact(at time.Time) bool {
+func (r *Replayer) mustBeExact(at time.Time) bool {
 	return r.exactTimes && at.Nanosecond()%int(time.Millisecond) != 0
 }
 
@@ -50,7 +50,7 @@ func (s *State) noteMillisecond() error {
 
 // checkMillisecond sets s.inexact if at must be exact, and is not. s is the result of replaying c
 // up to that time.
-func (r *Reader) checkMillisecond(ctx context.Context, history *History, c chain, s *State, at time.Time) error {
+func (r *Replayer) checkMillisecond(ctx context.Context, history *History, c chain, s *State, at time.Time) error {
 	if !r.mustBeExact(at) {
 		return nil
 	}

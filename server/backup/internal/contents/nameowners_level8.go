@@ -31,7 +31,7 @@ func (a *Account) traceWithoutTenures(ctx context.Context, former []nameOwner) e
 	var failure error
 	rowsIn := func(i int) []nameOwnerRow {
 		if rows[i] == nil {
-			c, err := a.ReadCatalog(ctx, catalogs[i])
+			c, err := a.Reader.ReadCatalog(ctx, catalogs[i])
 			failure = cmp.Or(failure, err)
 			for _, h := range former {
 				rows[i] = append(rows[i], nameOwnerRowOf(c.View, h.HistoryID))

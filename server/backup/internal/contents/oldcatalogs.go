@@ -15,10 +15,6 @@ import (
 // replaced one. Otherwise different ids do not prove different tenants.
 func passesTenantIDsOn(v *catalog.View) bool { return v.Level() >= level.Version05 }
 
-// recordsTenures reports whether a keyspace that lost its name got a catalog.Tenure, and was
-// shipped to every new location. Otherwise the files whose names end in _level8.go stand in.
-func recordsTenures(v *catalog.View) bool { return v.Level() >= level.Version09 }
-
 // fitAccessToLevel makes the catalog v valid again after it has received the access rules of
 // newest, which may date from after an upgrade. A catalog's upgrade level says which release's
 // features it may use. v keeps its level, and the restored cluster rises from there through its

@@ -18,13 +18,13 @@ import (
 // upgrade level 10. The keyspaces from below that level are marked as untraced.
 //
 // It is exported for flotilla's own packages.
-func (r *Reader) Origins(ctx context.Context) (ops.Origins, error) {
-	a, err := r.ReadAccount(ctx, Question{Names: everyName, Need: WholeHistory})
+func (l *Lister) Origins(ctx context.Context) (ops.Origins, error) {
+	a, err := l.reader.ReadAccount(ctx, Question{Names: everyName, Need: WholeHistory})
 	if err != nil {
 		return ops.Origins{}, err
 	}
 	all := ops.Origins{Recorded: a.newest.View == nil || a.newest.Level() >= level.Version10}
-	firstTraced, err := a.firstTracedGroup(ctx)
+	firstTraced, err := firstTracedGroup(ctx, a)
 	if err != nil {
 		return ops.Origins{}, err
 	}
@@ -38,7 +38,7 @@ func (r *Reader) Origins(ctx context.Context) (ops.Origins, error) {
 		for g := range c.Live() {
 			// A successor gets its sources together with its name.
 			if _, isKnown := known[g.ID]; !isKnown && g.Stage() != stage.Building {
-				origin := ops.OriginOf(g, a.Cluster())
+				origin := ops.OriginOf(g, a.Reader.Cluster())
 				if g.ID < firstTraced || c.Level() < level.Version10 {
 					origin.UntracedAt = max(origin.UntracedAt, g.ID)
 				}
@@ -73,7 +73,7 @@ func (r *Reader) Origins(ctx context.Context) (ops.Origins, error) {
 
 // firstTracedGroup returns the first id that was free in the last catalog below upgrade level 10,
 // or 0 if the backup has no such catalog that can be read.
-func (a *Account) firstTracedGroup(ctx context.Context) (wire.GroupID, error) {
+func firstTracedGroup(ctx context.Context, a *Account) (wire.GroupID, error) {
 	if a.newest.View == nil {
 		return 0, nil
 	}
@@ -101,8 +101,8 @@ type PastKeyspace struct {
 // PastKeyspaces returns the last row of each keyspace in the saved catalogs that can be read, also
 // of those whose data has left the backup. They are sorted by group. It reads a catalog for each
 // deletion. It is exported for flotilla's own packages.
-func (r *Reader) PastKeyspaces(ctx context.Context) (all []PastKeyspace, _ error) {
-	a, err := r.ReadAccount(ctx, Question{Need: WholeHistory})
+func (l *Lister) PastKeyspaces(ctx context.Context) (all []PastKeyspace, _ error) {
+	a, err := l.reader.ReadAccount(ctx, Question{Need: WholeHistory})
 	if err != nil || a.newest.View == nil {
 		return nil, err
 	}
@@ -126,7 +126,7 @@ func (r *Reader) PastKeyspaces(ctx context.Context) (all []PastKeyspace, _ error
 				continue
 			}
 			isKnown[id] = true
-			k := PastKeyspace{Origin: ops.OriginOf(g, a.Cluster()), GoneBy: later}
+			k := PastKeyspace{Origin: ops.OriginOf(g, a.Reader.Cluster()), GoneBy: later}
 			k.HasUnknownFollowers = c.Level() < level.Version11
 			k.Deleted = k.Deleted || IsDeleted(a.newest.View, g.ID)
 			all = append(all, k)

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/format/stage"
 	"flotilla/internal/util/textutil"
 	"flotilla/raft/wire"
@@ -35,7 +34,10 @@ import (
 // A group of the catalog that is in neither keyspaces nor snapshots is left out, and counts as
 // deleted.
 type Plan struct {
-	*Account
+	Account  *Account
+	replayer *Replayer
+	moment   Moment
+
 	Catalog   savedCatalog // the catalog at the moment; savedAt is when it was stored
 	Keyspaces map[wire.GroupID]*keyspaceSource
 	Snapshots map[wire.GroupID]Piece
@@ -61,24 +63,6 @@ type remark struct {
 // wholeCluster is the group of a remark that concerns no single group.
 const wholeCluster wire.GroupID = 0
 
-// keyspaceSource is where a keyspace's state comes from. For an earlier moment, the source may be a
-// group that the keyspace has since replaced.
-type keyspaceSource struct {
-	// namesakes are the histories of the keyspace's name, oldest first. history is the one of them
-	// to which chain belongs.
-	namesakes []*History
-	History   *History
-	chain     chain
-	// fromInventory says that history was read from the inventory, and not from a listing of the
-	// bucket. The inventory names only the objects that the newest states need.
-	fromInventory bool
-}
-
-// sourceOf returns the source with the chain c, which belongs to one of the histories.
-func (a *Account) sourceOf(histories []*History, c chain) keyspaceSource {
-	return keyspaceSource{histories, historyOf(histories, c), c, a.FromInventory}
-}
-
 func (p *Plan) addWarning(id wire.GroupID, format string, args ...any) {
 	p.Remarks = append(p.Remarks, remark{id, fmt.Sprintf(format, args...), nil})
 }
@@ -93,9 +77,11 @@ func AboutCluster(at time.Time) Question {
 }
 
 // NewPlan finds the catalog of the account's moment, and the pieces of each group in that catalog.
-func (a *Account) NewPlan(ctx context.Context) (*Plan, error) {
+func NewPlan(ctx context.Context, a *Account, replayer *Replayer) (*Plan, error) {
 	p := &Plan{
 		Account:   a,
+		replayer:  replayer,
+		moment:    a.moment,
 		Keyspaces: map[wire.GroupID]*keyspaceSource{},
 		Snapshots: map[wire.GroupID]Piece{},
 		Held:      map[PieceID]openedPiece{},
@@ -105,13 +91,13 @@ func (a *Account) NewPlan(ctx context.Context) (*Plan, error) {
 	}
 	p.reportUnreadablePacks()
 	// A note that cannot be read must not keep the cluster from being restored.
-	if warning, _ := p.Moved(ctx); warning != "" {
+	if warning, _ := p.Account.Reader.Moved(ctx); warning != "" {
 		p.addWarning(wholeCluster, "%s", warning)
 	}
 
 	// Leave out the keyspaces whose folder is "mixed": it has pieces from two diverging histories
 	// of the cluster. mixed has an error for each such name.
-	histories, mixed := a.dropMixedNames(ctx, a.Histories, p.moment)
+	histories, mixed := a.Reader.dropMixedNames(ctx, a.Histories, p.moment)
 	for _, name := range slices.Sorted(maps.Keys(mixed)) {
 		id, _ := p.Catalog.Keyspace(name)
 		p.addFault(id, fmt.Errorf("keyspace %s is left out: %w", name, mixed[name]))
@@ -132,7 +118,7 @@ func (a *Account) NewPlan(ctx context.Context) (*Plan, error) {
 	}
 	// The moment is before the backup began if no keyspace and no catalog was saved by then.
 	at := p.moment.Time
-	if !at.IsZero() && len(p.Keyspaces) == 0 && countSavedBy(p.StoredSnapshots(wire.MetadataGroup), at) == 0 {
+	if !at.IsZero() && len(p.Keyspaces) == 0 && countSavedBy(p.Account.StoredSnapshots(wire.MetadataGroup), at) == 0 {
 		return nil, fmt.Errorf("%w: it has nothing as early as %s", ErrNoMoment, FormatTime(at.UnixMilli()))
 	}
 
@@ -147,7 +133,7 @@ func (a *Account) NewPlan(ctx context.Context) (*Plan, error) {
 // adviceForKept says how to restore the last state of g, a keyspace that is set aside for good. The
 // backup has it under its former name, which may be that of later keyspaces too.
 func (p *Plan) adviceForKept(ctx context.Context, g *catalog.Group) string {
-	a, err := p.ReadAccount(ctx, Question{Names: []string{g.FormerName}, group: g.ID, Need: NewestState})
+	a, err := p.Account.Reader.ReadAccount(ctx, Question{Names: []string{g.FormerName}, group: g.ID, Need: NewestState})
 	if err != nil {
 		return fmt.Sprintf("look for group %d in `flotilla backup list %s`", g.ID, g.FormerName)
 	}
@@ -155,7 +141,7 @@ func (p *Plan) adviceForKept(ctx context.Context, g *catalog.Group) string {
 		return "this backup does not have it"
 	}
 
-	command := textutil.Command{"flotilla", "keyspace", "restore", g.FormerName, "--from", p.url, "--life", p.Timeline()}
+	command := textutil.Command{"flotilla", "keyspace", "restore", g.FormerName, "--from", p.Account.Reader.url, "--life", p.Account.Reader.Timeline()}
 	command = append(command, "--group", fmt.Sprint(g.ID))
 	name := stage.WithSuffix(g.FormerName, fmt.Sprint("-kept-", g.ID))
 	return fmt.Sprintf("`%s` brings it back", append(command, "--as", name))
@@ -165,8 +151,8 @@ func (p *Plan) adviceForKept(ctx context.Context, g *catalog.Group) string {
 // that the bucket did not deliver is always a fault. For the others, checkUnreadablePacks decides
 // later whether they matter.
 func (p *Plan) reportUnreadablePacks() {
-	for _, key := range slices.Sorted(maps.Keys(p.Unreadable)) {
-		if err := p.Unreadable[key]; errors.Is(err, ErrUndelivered) {
+	for _, key := range slices.Sorted(maps.Keys(p.Account.Reader.Unreadable)) {
+		if err := p.Account.Reader.Unreadable[key]; errors.Is(err, ErrUndelivered) {
 			p.addFault(wholeCluster, err)
 		} else {
 			p.addWarning(wholeCluster, "%v", err)
@@ -186,126 +172,15 @@ func (p *Plan) checkUnreadablePacks() {
 		// a keyspace that is left out, whose base may be in any pack.
 		var complete time.Time
 		if k := p.Keyspaces[g.ID]; k != nil {
-			complete, _ = p.completeUntil(k.chain) // checkEnds reports the error.
+			complete, _ = p.Account.completeUntil(k.chain) // checkEnds reports the error.
 		}
-		if err := p.UnreadableSince(complete.UnixMilli()); err != nil && (at.IsZero() || at.After(complete)) {
+		if err := p.Account.Reader.UnreadableSince(complete.UnixMilli()); err != nil && (at.IsZero() || at.After(complete)) {
 			p.addFault(wholeCluster, fmt.Errorf("keyspace %s, and any other, may lack writes that were in a pack: %w",
 				g.Name, err))
 			return
 		}
 	}
 }
-
-// findCatalog sets p.catalog to the catalog of the moment. The access rules, which
-// say which certificates and CAs ("trust") are accepted, are not rolled back with the catalog. So a
-// certificate that has been revoked since, or a CA that is no longer trusted, stays refused.
-func (p *Plan) findCatalog(ctx context.Context) error {
-	if p.noCatalog != nil {
-		return p.noCatalog
-	}
-	catalogs, newest := p.Catalogs, p.newest
-	// The diffs of an unusable anchor all have its fault.
-	for _, fault := range slices.Compact(slices.Clone(p.skipped)) {
-		p.addFault(
-			wholeCluster,
-			fmt.Errorf("keyspaces, trust and revocations date from %s, because a later catalog cannot be used: %w",
-				FormatTime(newest.savedAt), fault),
-		)
-	}
-
-	p.Catalog = newest
-	if p.moment.Time.IsZero() || newest.savedAt <= p.moment.Time.UnixMilli() {
-		return nil
-	}
-
-	atMoment, faults, err := p.catalogAt(ctx, catalogs, p.moment.Time)
-	if err != nil {
-		return err
-	}
-	p.Catalog = atMoment
-
-	for _, fault := range slices.Compact(faults) {
-		p.addFault(wholeCluster, fmt.Errorf("the list of keyspaces dates from %s, because a nearer catalog cannot be used: %w",
-			FormatTime(p.Catalog.savedAt), fault))
-	}
-
-	revokedThen := certauth.Revocations(slices.Clone(p.Catalog.Revocations()))
-	for i := range p.Catalog.Groups {
-		p.updateAccess(ctx, &p.Catalog.Groups[i], revokedThen)
-	}
-	fitAccessToLevel(p.Catalog.View, newest.View)
-	// The tenants that have come since the moment keep their certificates, so their names are
-	// taken.
-	for g := range newest.Live() {
-		if _, exists := p.Catalog.Keyspace(g.Name); g.Name != "" && !exists {
-			p.Catalog.ReserveNameOf(g)
-		}
-	}
-	return nil
-}
-
-// updateAccess brings the access rules of g, a group of the moment's catalog, up to date. A group
-// that still has its name gets its newest rules. A keyspace that was deleted or replaced since gets
-// the intersection of its rules at the moment and its tenant's last ones. If it has lost its name
-// below upgrade level 9, the rules of the keyspace that has that name now restrict it too.
-// revokedThen are the revocations with which the moment's catalog was saved.
-func (p *Plan) updateAccess(ctx context.Context, g *catalog.Group, revokedThen certauth.Revocations) {
-	now, _ := p.newest.FindGroup(g.ID)
-	keepsName := now.Name == g.Name && !g.Deleted
-	if g.ID == wire.MetadataGroup || keepsName {
-		g.Access = now.Access
-		return
-	}
-	if !isPermanentKeyspace(g) {
-		return
-	}
-
-	id := records.HistoryID{Name: g.Name, Group: g.ID}
-	last, isRecorded, err := p.lastPolicy(ctx, id)
-	if err != nil {
-		p.addFault(wholeCluster, fmt.Errorf("keyspace %s has lost its trust: %w", g.Name, err))
-	}
-	g.Access = certauth.Restricted(g.Access, last.Access)
-	owner, exists := p.newest.Keyspace(g.Name)
-	if !exists {
-		// A tenant may have come and gone, or be about to come.
-		r := certauth.ReservationOf(p.newest.View, g.Name)
-		isLastOwner := r.Lineage == last.Provenance.Lineage
-		if r.State == catalog.NameReserved && r.Lineage == 0 {
-			err := p.checkLastOwner(ctx, id, &last.Provenance)
-			isLastOwner = err == nil && last.Provenance.LastBelow != 0
-		}
-		if r.State == catalog.NameLifted || (r.State == catalog.NameReserved && !isLastOwner) {
-			p.revokeNextTenant(g, revokedThen)
-		}
-		return
-	}
-	present, _ := p.newest.FindGroup(owner)
-	if !isRecorded {
-		g.Access = certauth.Restricted(g.Access, present.Access)
-	}
-	if passesTenantIDsOn(p.newest.View) && present.TenantID(p.Cluster()) != last.Tenant {
-		p.revokeNextTenant(g, revokedThen)
-	}
-}
-
-// revokeNextTenant keeps the certificates of a name's next tenant out of the keyspace g. They can
-// be told from its own only if those were revoked after the catalog that has g, which may be much
-// older than the moment. The rules of group 0 must be up to date.
-func (p *Plan) revokeNextTenant(g *catalog.Group, revokedThen certauth.Revocations) {
-	last, found := p.newest.FindRevocation(catalog.RevokedKeyspace, g.Name)
-	then, _ := revokedThen.Find(catalog.RevokedKeyspace, g.Name)
-	if !found || last.At == then.At {
-		return
-	}
-	cluster := &p.Catalog.Groups[wire.MetadataGroup].Access
-	cluster.RevokedNames = cluster.RevokedNames.Renewed(g.Name, uint64(time.Now().Unix()))
-	p.addWarning(wholeCluster, "the name %s has passed to another tenant since, so all its certificates are revoked: "+
-		"issue new ones for the tenant that is restored", g.Name)
-}
-
-// isPermanentKeyspace reports whether g is a keyspace whose name is not a temporary one.
-func isPermanentKeyspace(g *catalog.Group) bool { return g.Stage() == stage.Live }
 
 // groupByName groups the histories by the name of the keyspace that they may restore. It adds a
 // warning for each history that the catalog does not account for, and collects the later ones in
@@ -379,8 +254,8 @@ func (p *Plan) findKeyspace(id wire.GroupID, name string, histories []*History) 
 	}
 
 	c, err := p.chainOf(histories)
-	now, _ := p.newest.FindGroup(id)
-	wasUploaded := p.Marks[id].To > 0 || p.vanished[records.HistoryID{Name: name, Group: id}]
+	now, _ := p.Account.newest.FindGroup(id)
+	wasUploaded := p.Account.Marks[id].To > 0 || p.Account.vanished[records.HistoryID{Name: name, Group: id}]
 	waitsForBase := now.Name == name && !wasUploaded && !slices.ContainsFunc(histories, (*History).hasData)
 	switch {
 	case err != nil && waitsForBase:
@@ -399,8 +274,8 @@ func (p *Plan) findKeyspace(id wire.GroupID, name string, histories []*History) 
 		p.addFault(id, err)
 	}
 	// The chain's objects have existed, so a later listing that lacks them shows a loss.
-	p.Marks.Add(records.Watermark{Group: c.base.Group, To: c.End.To})
-	p.Keyspaces[id] = new(p.sourceOf(histories, c))
+	p.Account.Marks.Add(records.Watermark{Group: c.base.Group, To: c.End.To})
+	p.Keyspaces[id] = new(sourceOf(p.Account, histories, c))
 }
 
 // chainOf returns the chain with which to restore the moment. For the latest state, that is the
@@ -415,19 +290,10 @@ func (p *Plan) chainOf(histories []*History) (chain, error) {
 	return chooseChain(histories, p.moment)
 }
 
-// newestChain returns the chain from the newest base, if there is one.
-func (history *History) newestChain() (chain, bool) {
-	bases := history.OfKind(records.KindBase)
-	if len(bases) == 0 {
-		return chain{}, false
-	}
-	return history.chainFrom(bases[len(bases)-1]), true
-}
-
 // findSnapshot adds to the plan the last intact snapshot of a group up to the moment, or the first
 // snapshot if all are later.
 func (p *Plan) findSnapshot(ctx context.Context, id wire.GroupID) error {
-	snapshots := p.SnapshotsOf(ctx, id)
+	snapshots := p.Account.SnapshotsOf(ctx, id)
 	if len(snapshots) == 0 {
 		p.addWarning(id, "group %d is left out: it was never saved", id)
 		return nil
@@ -451,4 +317,43 @@ func (p *Plan) findSnapshot(ctx context.Context, id wire.GroupID) error {
 	}
 	p.addWarning(id, "group %d is left out: none of its snapshots can be used", id)
 	return nil
+}
+
+// checkEnds checks the plan p of a restore for truncated keyspaces. It compares the end of each
+// chain that the restore will replay with the keyspace's watermark, and adds a fault for each
+// truncated keyspace. It also adds one warning that names all keyspaces which are not known to be
+// complete up to the requested time.
+func (p *Plan) checkEnds() {
+	var uncertain []string
+	// at is the requested time, or zero if none was given. earliest becomes the time up to which
+	// all keyspaces are complete.
+	at, earliest := p.moment.Time, p.moment.Time
+	for _, id := range slices.Sorted(maps.Keys(p.Keyspaces)) {
+		c := p.Keyspaces[id].chain
+		if c.afterGap != nil {
+			// The chain ends at a hole. That is not the end of the keyspace, so the watermark says
+			// nothing about it.
+			continue
+		}
+		// until is the time up to which the chain is known to have every write. err says that the
+		// keyspace is truncated.
+		until, err := p.Account.completeUntil(c)
+		switch {
+		case !at.IsZero() && !at.After(until):
+			// The chain has every write up to the requested time.
+		case err != nil:
+			p.addFault(id, fmt.Errorf("keyspace %s ends early: %w", c.base.Name, err))
+		case !at.IsZero():
+			// The requested time is after until, so writes in between may be missing.
+			uncertain = append(uncertain, c.base.Name)
+			if until.Before(earliest) {
+				earliest = until
+			}
+		}
+	}
+
+	if len(uncertain) > 0 {
+		p.addWarning(wholeCluster, "the backup of %s is known to be complete only up to %s: a later write may be missing",
+			AbbreviateNames(uncertain), FormatTime(earliest.UnixMilli()))
+	}
 }

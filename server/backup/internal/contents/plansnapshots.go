@@ -31,7 +31,7 @@ func (p *Plan) checkSnapshot(ctx context.Context, snapshot Piece) error {
 	if snapshot.unusable != nil {
 		return snapshot.unusable
 	}
-	opened := p.open(ctx, snapshot)
+	opened := p.Account.Reader.open(ctx, snapshot)
 	var machine uint32
 	check := func(e records.Extent, content io.Reader) error {
 		// A header that cannot be decoded is reported when the snapshot is used.
@@ -40,8 +40,8 @@ func (p *Plan) checkSnapshot(ctx context.Context, snapshot Piece) error {
 		}
 		return Discard(e, content)
 	}
-	if err := p.readPiece(ctx, snapshot, opened, check); err != nil {
-		return p.classify(ctx, snapshot, err)
+	if err := p.Account.Reader.readPiece(ctx, snapshot, opened, check); err != nil {
+		return p.Account.Reader.classify(ctx, snapshot, err)
 	}
 	// The snapshot may be from after an upgrade that the plan's catalog does not know.
 	p.Catalog.View = p.Catalog.View.WithMachine(level.Machine{Required: machine, Usable: machine})
@@ -68,7 +68,7 @@ func (p *Plan) OpenSnapshot(ctx context.Context, snapshot Piece) (saved.State, e
 	if !errors.Is(err, bucket.ErrMissing) || !p.moment.Time.IsZero() {
 		return state, err
 	}
-	newest, _, listErr := p.NewestSnapshot(ctx, snapshot.Group)
+	newest, _, listErr := p.Account.Reader.NewestSnapshot(ctx, snapshot.Group)
 	if listErr != nil || CompareExtents(newest.Extent, snapshot.Extent) <= 0 {
 		return state, err
 	}
@@ -80,10 +80,10 @@ func (p *Plan) OpenSnapshot(ctx context.Context, snapshot Piece) (saved.State, e
 func (p *Plan) readSnapshot(ctx context.Context, snapshot Piece) (state saved.State, _ error) {
 	opened, isHeld := p.Held[snapshot.ID()]
 	if !isHeld {
-		opened = p.open(ctx, snapshot)
+		opened = p.Account.Reader.open(ctx, snapshot)
 	}
 	read := func(use func(*snapshotstream.Decoder) error) error {
-		err := p.readPiece(ctx, snapshot, opened, func(_ records.Extent, content io.Reader) error {
+		err := p.Account.Reader.readPiece(ctx, snapshot, opened, func(_ records.Extent, content io.Reader) error {
 			d, err := snapshotstream.NewDecoder(content)
 			if err != nil {
 				return err
@@ -93,7 +93,7 @@ func (p *Plan) readSnapshot(ctx context.Context, snapshot Piece) (state saved.St
 		if err == nil || err == ErrStopReading {
 			return nil
 		}
-		return p.classify(ctx, snapshot, err)
+		return p.Account.Reader.classify(ctx, snapshot, err)
 	}
 	state.Write = func(w io.Writer) error {
 		return read(func(d *snapshotstream.Decoder) error {

@@ -45,7 +45,7 @@ type Terms struct {
 	Provenance catalog.Provenance
 }
 
-// Terms returns the last saved policy of the keyspace that had this name and was the group id. The
+// FindTerms returns the last saved policy of the keyspace that had this name and was the group id. The
 // caller gets that id from State.Group. The errors are those of Restore.
 //
 // The policy must never admit a client whose access was withdrawn later. So:
@@ -54,50 +54,53 @@ type Terms struct {
 //   - If a later group of the same tenant has had the name, the result is the policy of that.
 //   - If the keyspace has lost its name below upgrade level 9, and another group has had that
 //     since, the result admits only the clients that both groups admit.
-func (r *Reader) Terms(ctx context.Context, name string, id wire.GroupID) (policy Terms, err error) {
+func FindTerms(ctx context.Context, r *Reader, name string, id wire.GroupID) (policy Terms, err error) {
 	err = r.Consult(ctx, Question{Names: []string{name}, Need: NewestState, waits: true}, func(a *Account) (err error) {
-		policy, err = a.findPolicy(ctx, name, id)
+		policy, err = policyFinder{a}.findPolicy(ctx, name, id)
 		return err
 	})
 	return policy, err
 }
 
+// policyFinder finds the last policy of a keyspace's tenant in the saved catalogs of an account.
+type policyFinder struct{ account *Account }
+
 // findPolicy does the work of Terms.
-func (a *Account) findPolicy(ctx context.Context, name string, group wire.GroupID) (policy Terms, err error) {
-	if errors.Is(a.noCatalog, errNoCatalog) {
+func (f policyFinder) findPolicy(ctx context.Context, name string, group wire.GroupID) (policy Terms, err error) {
+	if errors.Is(f.account.noCatalog, errNoCatalog) {
 		return policy, fmt.Errorf("%w: the catalog is missing", ErrNoMoment)
-	} else if err := a.catalogFault(); err != nil {
+	} else if err := f.account.catalogFault(); err != nil {
 		return policy, err
 	}
 
 	id := records.HistoryID{Name: name, Group: group}
-	policy, isRecorded, err := a.recordedPolicy(ctx, id)
+	policy, isRecorded, err := f.recordedPolicy(ctx, id)
 	if err == nil && !isRecorded {
-		policy, err = a.restrictedPolicyWithoutTenure(ctx, id)
+		policy, err = f.restrictedPolicyWithoutTenure(ctx, id)
 	}
 	if err == nil {
-		err = a.checkLastOwner(ctx, id, &policy.Provenance)
+		err = f.checkLastOwner(ctx, id, &policy.Provenance)
 	}
 	if err != nil {
 		return Terms{}, err
 	}
-	policy.Revoked = certauth.RevocationsToRestore(a.newest.View, name)
+	policy.Revoked = certauth.RevocationsToRestore(f.account.newest.View, name)
 	return policy, nil
 }
 
 // checkLastOwner clears p.LastBelow if the name has had a later owner than id, whose data is
 // purged. Only a reservation that does not know its tenant goes by LastBelow.
-func (a *Account) checkLastOwner(ctx context.Context, id records.HistoryID, p *catalog.Provenance) error {
-	_, isTaken := a.newest.Keyspace(id.Name)
-	if p.LastBelow == 0 || isTaken || a.newest.Reservation(id.Name).Lineage != 0 {
+func (f policyFinder) checkLastOwner(ctx context.Context, id records.HistoryID, p *catalog.Provenance) error {
+	_, isTaken := f.account.newest.Keyspace(id.Name)
+	if p.LastBelow == 0 || isTaken || f.account.newest.Reservation(id.Name).Lineage != 0 {
 		return nil
 	}
-	row, err := a.lastRow(ctx, id)
+	row, err := f.account.lastRow(ctx, id)
 	if err != nil {
 		return err
 	}
-	later, err := a.laterWithoutData(ctx, id.Name, &row)
-	if later.Name != "" && later.LineageID(a.Cluster()) != p.Lineage {
+	later, err := laterWithoutData(ctx, f.account, id.Name, &row)
+	if later.Name != "" && later.LineageID(f.account.Reader.Cluster()) != p.Lineage {
 		p.LastBelow = 0
 	}
 	return err
@@ -105,47 +108,47 @@ func (a *Account) checkLastOwner(ctx context.Context, id records.HistoryID, p *c
 
 // lastPolicy returns the last policy of a owner's tenant, without the revocations. isRecorded is
 // that of recordedPolicy.
-func (a *Account) lastPolicy(ctx context.Context, id records.HistoryID) (policy Terms, isRecorded bool, err error) {
-	policy, isRecorded, err = a.recordedPolicy(ctx, id)
+func (f policyFinder) lastPolicy(ctx context.Context, id records.HistoryID) (policy Terms, isRecorded bool, err error) {
+	policy, isRecorded, err = f.recordedPolicy(ctx, id)
 	if err == nil && !isRecorded {
-		policy, err = a.policyWithoutTenure(ctx, id)
+		policy, err = f.policyWithoutTenure(ctx, id)
 	}
 	return policy, isRecorded, err
 }
 
 // recordedPolicy is lastPolicy for a owner that has had its name at upgrade level 9. isRecorded is
 // false for any other.
-func (a *Account) recordedPolicy(ctx context.Context, id records.HistoryID) (_ Terms, isRecorded bool, _ error) {
-	if !a.hasTenures() {
+func (f policyFinder) recordedPolicy(ctx context.Context, id records.HistoryID) (_ Terms, isRecorded bool, _ error) {
+	if !f.account.hasTenures() {
 		return Terms{}, false, nil
 	}
-	row, err := a.lastRow(ctx, id)
+	row, err := f.account.lastRow(ctx, id)
 	if err != nil || !row.hasAccess() {
 		return Terms{}, false, err
 	}
-	row, err = a.lastRowOfTenant(ctx, id.Name, row)
+	row, err = f.lastRowOfTenant(ctx, id.Name, row)
 	if err != nil {
 		return Terms{}, false, err
 	}
 	// Unlike a tenure, the row of a live keyspace may have changed in a catalog that is lost.
 	if row.Last.Order == 0 && row.next.View != nil {
-		if err := a.checkNoneLostBetween(row.in, row.next); err != nil {
+		if err := f.account.Reader.checkNoneLostBetween(row.in, row.next); err != nil {
 			return Terms{}, false, err
 		}
 	}
 
 	view, g := row.asItWas()
-	return a.termsOf(view, &g, cmp.Or(row.Last.Ended, row.in.savedAt)), true, nil
+	return f.termsOf(view, &g, cmp.Or(row.Last.Ended, row.in.savedAt)), true, nil
 }
 
 // lastRowOfTenant returns the row of the last keyspace that has had name as the tenant of first.
 // That may be first itself.
-func (a *Account) lastRowOfTenant(ctx context.Context, name string, first savedRow) (savedRow, error) {
+func (f policyFinder) lastRowOfTenant(ctx context.Context, name string, first savedRow) (savedRow, error) {
 	if first.hasNameStill() {
 		return first, nil
 	}
-	last, tenant := first, first.TenantID(a.Cluster())
-	later := a.possibleLaterOwners(records.HistoryID{Name: name, Group: first.ID})
+	last, tenant := first, first.TenantID(f.account.Reader.Cluster())
+	later := f.possibleLaterOwners(records.HistoryID{Name: name, Group: first.ID})
 	// A catalog must have each keyspace that has followed one of the tenant's, and may be its own.
 	isNeeded := map[wire.GroupID]bool{}
 	need := func(row *savedRow) {
@@ -157,13 +160,13 @@ func (a *Account) lastRowOfTenant(ctx context.Context, name string, first savedR
 	need(&first)
 	for ; len(later) > 0; later = later[1:] {
 		id := records.HistoryID{Name: name, Group: later[0]}
-		row, err := a.lastRow(ctx, id)
+		row, err := f.account.lastRow(ctx, id)
 		switch {
 		case err != nil:
 			return savedRow{}, err
-		case row.Name == "" && (isNeeded[id.Group] || ownershipOf(a.newest.View, id) == laterOwner):
+		case row.Name == "" && (isNeeded[id.Group] || ownershipOf(f.account.newest.View, id) == laterOwner):
 			return savedRow{}, noSavedRow(id)
-		case row.hasAccess() && row.TenantID(a.Cluster()) == tenant && row.rank() > last.rank():
+		case row.hasAccess() && row.TenantID(f.account.Reader.Cluster()) == tenant && row.rank() > last.rank():
 			last = row
 			need(&row)
 		}
@@ -173,15 +176,15 @@ func (a *Account) lastRowOfTenant(ctx context.Context, name string, first savedR
 
 // possibleLaterOwners returns the groups that may have had the name after the owner id. Either
 // their place among the histories or their ids may say so, since a clock can be wrong.
-func (a *Account) possibleLaterOwners(id records.HistoryID) (later []wire.GroupID) {
+func (f policyFinder) possibleLaterOwners(id records.HistoryID) (later []wire.GroupID) {
 	isPast := false
-	for _, history := range a.historiesOf(id.Name) {
+	for _, history := range f.account.historiesOf(id.Name) {
 		if other := history.ID().Group; isPast || other > id.Group {
 			later = append(later, other)
 		}
 		isPast = isPast || history.ID() == id
 	}
-	for g := range a.newest.Live() {
+	for g := range f.account.newest.Live() {
 		if g.OwnName() == id.Name && g.ID != id.Group && !slices.Contains(later, g.ID) {
 			later = append(later, g.ID)
 		}
@@ -190,14 +193,14 @@ func (a *Account) possibleLaterOwners(id records.HistoryID) (later []wire.GroupI
 }
 
 // termsOf returns the policy that the keyspace g has had in view, up to the time saved.
-func (a *Account) termsOf(view *catalog.View, g *catalog.Group, saved int64) Terms {
-	provenance := g.Provenance(a.Cluster())
+func (f policyFinder) termsOf(view *catalog.View, g *catalog.Group, saved int64) Terms {
+	provenance := g.Provenance(f.account.Reader.Cluster())
 	isLater := func(history *History) bool { return history.ID().Group > g.ID }
-	if !slices.ContainsFunc(a.historiesOf(g.OwnName()), isLater) {
-		provenance.LastBelow = a.newest.NextGroupID()
+	if !slices.ContainsFunc(f.account.historiesOf(g.OwnName()), isLater) {
+		provenance.LastBelow = f.account.newest.NextGroupID()
 	}
 	return Terms{
-		Policy: g.Policy(a.Cluster()),
+		Policy: g.Policy(f.account.Reader.Cluster()),
 		Saved:  TimeAt(saved),
 		Shared: certauth.Shared(view, g),
 		Routes: certauth.Routes(view, g),

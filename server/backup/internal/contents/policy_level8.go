@@ -13,10 +13,10 @@ import (
 
 // restrictedPolicyWithoutTenure is policyWithoutTenure, but if a later group has had the name, it
 // admits only the clients that the policy of that admits too. A withdrawal may be only there.
-func (a *Account) restrictedPolicyWithoutTenure(ctx context.Context, id records.HistoryID) (Terms, error) {
-	policy, err := a.policyWithoutTenure(ctx, id)
-	if n := len(a.Histories); err == nil && n > 0 && a.Histories[n-1].ID() != id {
-		later, _, err := a.lastPolicy(ctx, a.Histories[n-1].ID())
+func (f policyFinder) restrictedPolicyWithoutTenure(ctx context.Context, id records.HistoryID) (Terms, error) {
+	policy, err := f.policyWithoutTenure(ctx, id)
+	if n := len(f.account.Histories); err == nil && n > 0 && f.account.Histories[n-1].ID() != id {
+		later, _, err := f.lastPolicy(ctx, f.account.Histories[n-1].ID())
 		if err != nil {
 			return Terms{}, err
 		}
@@ -27,7 +27,7 @@ func (a *Account) restrictedPolicyWithoutTenure(ctx context.Context, id records.
 
 // policyWithoutTenure returns the policy from the last catalog in which the owner id, or the group
 // that has replaced it, has the name.
-func (a *Account) policyWithoutTenure(ctx context.Context, id records.HistoryID) (Terms, error) {
+func (f policyFinder) policyWithoutTenure(ctx context.Context, id records.HistoryID) (Terms, error) {
 	// The keyspace is gone if it is deleted, or if it has lost its name, and that is free or
 	// another tenant's. Below level 5 a successor has no tenant id to go by.
 	isGone := func(c savedCatalog) bool {
@@ -38,14 +38,14 @@ func (a *Account) policyWithoutTenure(ctx context.Context, id records.HistoryID)
 		hasNoSuccessor := g.FormerName == id.Name && !(isTaken && mayBeSuccessor)
 		return IsDeleted(c.View, id.Group) || g.AwaitsBackup() || hasNoSuccessor
 	}
-	c := a.newest
+	c := f.account.newest
 	if isGone(c) {
-		if err := a.listOlderSnapshots(ctx); err != nil {
+		if err := f.account.listOlderSnapshots(ctx); err != nil {
 			return Terms{}, err
 		}
-		last, next, err := a.catalogsAround(ctx, a.Catalogs, c, isGone)
+		last, next, err := f.account.catalogsAround(ctx, f.account.Catalogs, c, isGone)
 		if err == nil {
-			err = a.checkNoneLostBetween(last, next)
+			err = f.account.Reader.checkNoneLostBetween(last, next)
 		}
 		if err != nil {
 			return Terms{}, err
@@ -60,5 +60,5 @@ func (a *Account) policyWithoutTenure(ctx context.Context, id records.HistoryID)
 		return Terms{}, noSavedRow(id)
 	}
 	owner, _ := c.FindGroup(ownerID)
-	return a.termsOf(c.View, &owner, c.savedAt), nil
+	return f.termsOf(c.View, &owner, c.savedAt), nil
 }

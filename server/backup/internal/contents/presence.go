@@ -20,32 +20,12 @@ import (
 // than fetchesAtOnce, because the answers are small.
 const searchesAtOnce = 100
 
-// mustLookForObjects reports whether a dry run has planned from the inventory.
-func (a *Account) mustLookForObjects() bool {
-	return a.FromInventory && a.isThorough
-}
-
-// failLostPlans gives an error to each plan whose objects are not all found.
-func (r *Reader) failLostPlans(ctx context.Context, plans []plannedRestore) {
-	var sound []*plannedRestore
-	var chains []chain
-	for i := range plans {
-		if plans[i].err == nil {
-			sound = append(sound, &plans[i])
-			chains = append(chains, plans[i].chain)
-		}
-	}
-	for i, err := range r.lookForChains(ctx, chains) {
-		sound[i].err = err
-	}
-}
-
 // lookForChains returns the result of lookForObjects for each chain. If a listing fails, all
 // chains get that error.
-func (r *Reader) lookForChains(ctx context.Context, chains []chain) []error {
+func lookForChains(ctx context.Context, b bucket.Bucket, chains []chain) []error {
 	problems := make([]error, len(chains))
 	err := ListConcurrently(ctx, len(chains), searchesAtOnce, func(ctx context.Context, i int) error {
-		problems[i] = r.lookForObjects(ctx, chains[i])
+		problems[i] = lookForObjects(ctx, b, chains[i])
 		if errors.Is(problems[i], bucket.ErrMissing) {
 			return nil
 		}
@@ -58,7 +38,7 @@ func (r *Reader) lookForChains(ctx context.Context, chains []chain) []error {
 }
 
 // lookForObjects fails with bucket.ErrMissing if the bucket lacks an object of c.
-func (r *Reader) lookForObjects(ctx context.Context, c chain) error {
+func lookForObjects(ctx context.Context, b bucket.Bucket, c chain) error {
 	found := map[string]bool{}
 	for _, p := range c.piecesUpTo(Moment{}) {
 		if p.Packed != nil {
@@ -69,10 +49,10 @@ func (r *Reader) lookForObjects(ctx context.Context, c chain) error {
 		key := p.Object.Key
 		prefixes := []string{key}
 		if p.Kind == records.KindChanges {
-			prefixes = []string{c.prefixAround(p), key}
+			prefixes = []string{prefixAround(c, p), key}
 		}
 		for i := 0; i < len(prefixes) && !found[key]; i++ {
-			if err := r.listKeys(ctx, prefixes[i], found); err != nil {
+			if err := listKeys(ctx, b, prefixes[i], found); err != nil {
 				return err
 			}
 		}
@@ -84,8 +64,8 @@ func (r *Reader) lookForObjects(ctx context.Context, c chain) error {
 }
 
 // listKeys adds the keys that begin with prefix to found.
-func (r *Reader) listKeys(ctx context.Context, prefix string, found map[string]bool) error {
-	for o, err := range r.Bucket.List(ctx, prefix) {
+func listKeys(ctx context.Context, b bucket.Bucket, prefix string, found map[string]bool) error {
+	for o, err := range b.List(ctx, prefix) {
 		if err != nil {
 			return fmt.Errorf("list %s: %w", prefix, err)
 		}
@@ -96,7 +76,7 @@ func (r *Reader) listKeys(ctx context.Context, prefix string, found map[string]b
 
 // prefixAround returns a prefix of the key of p, which is one of the chain's changes. Two such
 // prefixes cover them all.
-func (c *chain) prefixAround(p Piece) string {
+func prefixAround(c chain, p Piece) string {
 	first, last := c.changes[0], c.changes[len(c.changes)-1]
 	return changesPrefixes(path.Dir(p.Object.Key)+"/", p.From, p.From, last.From-first.From)[0]
 }

@@ -70,7 +70,7 @@ func TestLookingForObjectsTakesSecondsAtAnyAge(t *testing.T) {
 		for _, commandsPerObject := range []wire.Index{1, 1000, 5400} {
 			for _, days := range []int{1, 21, 365} {
 				b, c := busyHistory(days, commandsPerObject)
-				err := (&Reader{Bucket: b}).lookForObjects(t.Context(), c)
+				err := lookForObjects(t.Context(), b, c)
 				if err != nil || b.pages.Load() > 3 {
 					t.Errorf("%d days of %d commands an object take %d pages: %v",
 						days, commandsPerObject, b.pages.Load(), err)
@@ -80,7 +80,7 @@ func TestLookingForObjectsTakesSecondsAtAnyAge(t *testing.T) {
 
 		b, c := busyHistory(21, 1000)
 		began := time.Now()
-		problems := (&Reader{Bucket: b}).lookForChains(t.Context(), slices.Repeat([]chain{c}, 1000))
+		problems := lookForChains(t.Context(), b, slices.Repeat([]chain{c}, 1000))
 		testenv.Must(t, errors.Join(problems...))
 		if took := time.Since(began); took > 3*time.Second {
 			t.Errorf("1,000 keyspaces take %v", took)

@@ -43,15 +43,11 @@ type Source struct {
 	// IdentityFiles names the files with the private keys that decrypt an encrypted backup. The
 	// keys are in the format of the encryption tool age.
 	IdentityFiles []string
-	// TempDir is the directory that holds the state of one keyspace while it is restored. The
-	// default is the system's temporary directory.
+	// TempDir is where the Reader caches packs. The default is the system's temporary directory.
 	TempDir string
 	// Timeline selects one history of the cluster, if the bucket has several. It is the id of a
 	// Life, a prefix of that id, or LatestTimeline. It may be empty if there is only one.
 	Timeline string
-	// ExactTimes refuses a time that is finer than a millisecond, if the keyspace was written in
-	// that millisecond. Without it, a time includes all writes of its millisecond.
-	ExactTimes bool
 }
 
 // Reader reads the backup of one cluster, and only Purge changes it. It needs no running cluster.
@@ -75,9 +71,7 @@ type Reader struct {
 	TimelineID wire.ClusterID
 	marker     bucket.Object
 	Identities []age.Identity
-	TempDir    string
 	url        string
-	exactTimes bool
 	// Packs has the sections of the packs that were listed last, by key. unreadable has an error
 	// for each pack whose index is damaged, belongs to another cluster, or cannot be downloaded.
 	// spool, unless nil, caches whole packs in a temporary file.
@@ -102,10 +96,6 @@ type Reader struct {
 	disordered map[records.HistoryID]bool
 	// anchors has the catalogs on which the last ones that were read build, the last used first.
 	anchors []readAnchorResult
-	// FreeSpace replaces the query of the file system, in tests.
-	FreeSpace func(dir string) (int64, error)
-	// isThorough is set by SetThorough.
-	isThorough bool
 	// onRead is set by SetProgress.
 	onRead io.Writer
 }
@@ -114,14 +104,9 @@ type Reader struct {
 // concurrent use. It is exported for flotilla's own packages. The reader must not be in use.
 func (r *Reader) SetProgress(w io.Writer) { r.onRead = w }
 
-// SetThorough makes the reader look for the objects that its plan needs. Otherwise it may rely on a
-// stored list of them, and notices a missing one only when it reads it. It is for dry runs, which
-// read none, and is exported for flotilla's own packages. The reader must not be in use.
-func (r *Reader) SetThorough(on bool) { r.isThorough = on }
-
 // Open finds a cluster's backup. The Reader must be closed.
 func Open(ctx context.Context, s Source) (_ *Reader, err error) {
-	r := &Reader{TempDir: s.TempDir, url: s.URL, exactTimes: s.ExactTimes, tails: &packTails{dir: s.TempDir}}
+	r := &Reader{url: s.URL, tails: &packTails{dir: s.TempDir}}
 	for _, file := range s.IdentityFiles {
 		identities, err := readIdentities(file)
 		if err != nil {
@@ -165,13 +150,9 @@ func (r *Reader) Twin() *Reader {
 		TimelineID: r.TimelineID,
 		marker:     r.marker,
 		Identities: r.Identities,
-		TempDir:    r.TempDir,
 		url:        r.url,
-		exactTimes: r.exactTimes,
 		Packs:      r.Packs, // The map is replaced, and never changed, once it is filled.
 		tails:      r.tails,
-
-		isThorough: r.isThorough,
 	}
 }
 
@@ -528,4 +509,9 @@ func (r *Reader) EachGroup(ctx context.Context, need Scope, visit func(*History)
 		return err
 	}
 	return r.EachSnapshotHistory(ctx, records.GroupsFolder(r.TimelineID), need, visit)
+}
+
+func Discard(_ records.Extent, content io.Reader) error {
+	_, err := io.Copy(io.Discard, content)
+	return err
 }

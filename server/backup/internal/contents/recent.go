@@ -119,7 +119,7 @@ func (m Moment) isReachedFrom(p Piece) bool {
 	if m.Time.IsZero() {
 		return p.Kind == records.KindBase && p.Revision < m.Revision
 	}
-	return p.Kind == records.KindBase && !m.precedes(p)
+	return p.Kind == records.KindBase && !p.IsAfter(m)
 }
 
 // withPackedPieces returns the histories that the listed objects form with the sections of packs in

@@ -8,14 +8,12 @@ import (
 	"slices"
 	"sync"
 
-	"filippo.io/age"
 	"golang.org/x/sync/semaphore"
 
-	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/revisions"
 	"flotilla/internal/util/guard"
-	"flotilla/raft/wire"
+	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"
 )
 
@@ -45,39 +43,50 @@ type plannedRestore struct {
 	err error
 }
 
-// aboutCopies returns the question about the keyspaces of the copies.
-func aboutCopies(copies []ops.BackupCopy) Question {
+// CopyRestore restores the keyspaces that a recovery takes from the backup.
+type CopyRestore struct {
+	replayer *Replayer
+	copies   []ops.BackupCopy
+}
+
+// NewCopyRestore returns the restore of the given copies.
+func NewCopyRestore(replayer *Replayer, copies []ops.BackupCopy) *CopyRestore {
+	return &CopyRestore{replayer: replayer, copies: copies}
+}
+
+// question asks for the keyspaces of the copies.
+func (x *CopyRestore) question() Question {
 	q := Question{Need: NewestState}
-	for _, k := range copies {
+	for _, k := range x.copies {
 		q.Names = append(q.Names, k.Name)
 	}
 	return q
 }
 
-// planRestores returns a plan for each copies[i] for which wanted(i) is true, and a zero plan for
+// planRestores returns a plan for each x.copies[i] for which wanted(i) is true, and a zero plan for
 // the others.
-func (a *Account) planRestores(ctx context.Context, copies []ops.BackupCopy, wanted func(i int) bool) []plannedRestore {
+func (x *CopyRestore) planRestores(ctx context.Context, a *Account, wanted func(i int) bool) []plannedRestore {
 	// The nodes may know of later uploads than the bucket records.
-	for _, k := range copies {
+	for _, k := range x.copies {
 		a.Marks.Add(records.Watermark{Group: k.Group, To: k.Index})
 	}
 
 	// A plan reads objects where pieces overlap, so the copies are planned side by side.
-	plans := make([]plannedRestore, len(copies))
-	panicked := ListConcurrently(ctx, len(copies), FetchesAtOnce, func(ctx context.Context, i int) error {
+	plans := make([]plannedRestore, len(x.copies))
+	panicked := ListConcurrently(ctx, len(x.copies), FetchesAtOnce, func(ctx context.Context, i int) error {
 		if wanted(i) {
-			plans[i].keyspaceSource, plans[i].err = a.planCopy(ctx, copies[i])
+			plans[i].keyspaceSource, plans[i].err = planCopy(ctx, a, x.copies[i])
 		}
 		return nil
 	})
 	if panicked != nil {
-		return slices.Repeat([]plannedRestore{{err: panicked}}, len(copies))
+		return slices.Repeat([]plannedRestore{{err: panicked}}, len(x.copies))
 	}
 	return plans
 }
 
 // planCopy plans the restore of the copy k, which is the latest state of its group.
-func (a *Account) planCopy(ctx context.Context, k ops.BackupCopy) (keyspaceSource, error) {
+func planCopy(ctx context.Context, a *Account, k ops.BackupCopy) (keyspaceSource, error) {
 	histories := a.historiesOf(k.Name)
 	own := slices.IndexFunc(histories, func(history *History) bool { return history.ID().Group == k.Group })
 	if own < 0 || !histories[own].hasData() {
@@ -85,23 +94,23 @@ func (a *Account) planCopy(ctx context.Context, k ops.BackupCopy) (keyspaceSourc
 		return keyspaceSource{}, err
 	}
 	// Ignore later keyspaces of the same name.
-	source, err := a.planKeyspace(ctx, histories[:own+1], Moment{})
+	source, err := planKeyspace(ctx, a, histories[:own+1], Moment{})
 	if err == nil {
 		_, err = a.completeUntil(source.chain)
 	}
 	return source, err
 }
 
-// CheckCopies predicts, for each of the copies of keyspaces, the error that RestoreCopies would
+// Check predicts, for each of the copies of keyspaces, the error that RestoreCopies would
 // meet, or nil. It reads only an account of the backup, and one object. In a dry run, it also looks
 // for the objects that the inventory names. It is for `flotilla cluster recover`.
-func (r *Reader) CheckCopies(ctx context.Context, copies []ops.BackupCopy) ([]error, error) {
+func (x *CopyRestore) Check(ctx context.Context, isThorough bool) ([]error, error) {
 	// Each pass plans the copies that have an error, so every copy begins with a placeholder error.
-	plans := slices.Repeat([]plannedRestore{{err: ErrNoMoment}}, len(copies))
-	err := r.Consult(ctx, aboutCopies(copies), func(a *Account) error {
-		found := a.planRestores(ctx, copies, func(i int) bool { return plans[i].err != nil })
-		if a.mustLookForObjects() {
-			r.failLostPlans(ctx, found)
+	plans := slices.Repeat([]plannedRestore{{err: ErrNoMoment}}, len(x.copies))
+	err := x.replayer.reader.Consult(ctx, x.question(), func(a *Account) error {
+		found := x.planRestores(ctx, a, func(i int) bool { return plans[i].err != nil })
+		if isThorough && a.FromInventory {
+			failLostPlans(ctx, a.Reader.Bucket, found)
 		}
 		var open []string
 		for i := range plans {
@@ -109,50 +118,61 @@ func (r *Reader) CheckCopies(ctx context.Context, copies []ops.BackupCopy) ([]er
 				plans[i] = found[i]
 			}
 			if plans[i].err != nil {
-				open = append(open, copies[i].Name)
+				open = append(open, x.copies[i].Name)
 			}
 		}
 		return a.narrowTo(open)
 	})
 
 	// Try to open one base, to find out whether the backup is encrypted. If it is, and no private
-	// key was given (r.identities), every copy gets ErrKey.
+	// key was given (x.identities), every copy gets ErrKey.
 	problems := make([]error, len(plans))
 	keyErr := error(nil)
 	tried := false
 	for i, planned := range plans {
 		if planned.err == nil && !tried {
-			keyErr = r.peek(ctx, planned.chain.base, func(io.Reader) {})
+			keyErr = x.replayer.reader.peek(ctx, planned.chain.base, func(io.Reader) {})
 			tried = true
 		}
 		problems[i] = planned.err
-		if planned.err == nil && errors.Is(keyErr, ErrKey) && len(r.Identities) == 0 {
+		if planned.err == nil && errors.Is(keyErr, ErrKey) && len(x.replayer.reader.Identities) == 0 {
 			problems[i] = ErrKey
 		}
 	}
 	return problems, err
 }
 
-// RestoreCopies rebuilds the copies of many keyspaces concurrently, from one listing. A pack is
+// failLostPlans gives an error to each plan whose objects are not all found.
+func failLostPlans(ctx context.Context, b bucket.Bucket, plans []plannedRestore) {
+	var sound []*plannedRestore
+	var chains []chain
+	for i := range plans {
+		if plans[i].err == nil {
+			sound = append(sound, &plans[i])
+			chains = append(chains, plans[i].chain)
+		}
+	}
+	for i, err := range lookForChains(ctx, b, chains) {
+		sound[i].err = err
+	}
+}
+
+// Run rebuilds the copies of many keyspaces concurrently, from one listing. A pack is
 // fetched only once. RestoreCopies passes each state to use, and closes it afterwards. bump is how
 // far the state's revision must be raised to exceed every revision that a keyspace of this name has
 // had.
 //
 // It returns the error of each copy, which may be that of use. It is for `flotilla cluster
 // recover`.
-func (r *Reader) RestoreCopies(
-	ctx context.Context,
-	copies []ops.BackupCopy,
-	use func(i int, s *State, bump int64) error,
-) []error {
+func (x *CopyRestore) Run(ctx context.Context, use func(i int, s *State, bump int64) error) []error {
 	// problems holds the result of each copy, and also serves as the list of what is left to do.
-	problems := slices.Repeat([]error{errNotTried}, len(copies))
-	err := r.Consult(ctx, aboutCopies(copies), func(a *Account) error {
-		a.restorePending(ctx, copies, problems, use)
+	problems := slices.Repeat([]error{errNotTried}, len(x.copies))
+	err := x.replayer.reader.Consult(ctx, x.question(), func(a *Account) error {
+		x.restorePending(ctx, a, problems, use)
 		var open []string
 		for i, err := range problems {
 			if isPending(err) {
-				open = append(open, copies[i].Name)
+				open = append(open, x.copies[i].Name)
 			}
 		}
 		if i := slices.IndexFunc(problems, isTransient); i >= 0 {
@@ -178,20 +198,20 @@ func isPending(err error) bool {
 
 // restorePending restores each copy whose entry in problems is pending, and replaces that entry by
 // the result.
-func (a *Account) restorePending(
+func (x *CopyRestore) restorePending(
 	ctx context.Context,
-	copies []ops.BackupCopy,
+	a *Account,
 	problems []error,
 	use func(i int, s *State, bump int64) error,
 ) {
-	plans := a.planRestores(ctx, copies, func(i int) bool { return isPending(problems[i]) })
+	plans := x.planRestores(ctx, a, func(i int) bool { return isPending(problems[i]) })
 	var chains []chain
 	for _, planned := range plans {
 		chains = append(chains, planned.chain)
 	}
 	// Keep the packs that several chains share in temporary disk space (the spool) until this
 	// function returns. The argument 0 reserves none of that space for other uses.
-	defer a.beginSpool(chains, 0)()
+	defer x.replayer.beginSpool(chains, 0)()
 
 	slots := semaphore.NewWeighted(restoresAtOnce)
 	var restoring sync.WaitGroup
@@ -208,7 +228,7 @@ func (a *Account) restorePending(
 			restoring.Go(func() {
 				defer slots.Release(weight)
 				problems[i] = guard.Catch(func() error {
-					return a.restorePlanned(ctx, planned, func(s *State, bump int64) error {
+					return x.restorePlanned(ctx, planned, func(s *State, bump int64) error {
 						return use(i, s, bump)
 					})
 				})
@@ -219,8 +239,8 @@ func (a *Account) restorePending(
 }
 
 // restorePlanned replays one plan, and passes the state and its bump to use.
-func (r *Reader) restorePlanned(ctx context.Context, planned plannedRestore, use func(*State, int64) error) error {
-	s, err := r.replayExactly(ctx, planned.keyspaceSource, Moment{})
+func (x *CopyRestore) restorePlanned(ctx context.Context, planned plannedRestore, use func(*State, int64) error) error {
+	s, err := x.replayer.replayExactly(ctx, planned.keyspaceSource, Moment{})
 	if err != nil {
 		return err
 	}
@@ -228,50 +248,4 @@ func (r *Reader) restorePlanned(ctx context.Context, planned plannedRestore, use
 
 	seen := lastRevisions(planned.namesakes)[planned.chain.base.Name]
 	return use(s, revisions.BumpAbove(seen, s.Revision))
-}
-
-// NewestCatalog returns the last catalog that was saved. If that catalog is damaged or lost, it
-// fails and does not fall back to an older one, which may lack revocations of certificates.
-func (r *Reader) NewestCatalog(ctx context.Context) (*catalog.View, error) {
-	a, err := r.ReadAccount(ctx, Question{Need: NewestState})
-	if err != nil {
-		return nil, err
-	} else if err := a.catalogFault(); err != nil {
-		return nil, err
-	}
-	return a.newest.View, nil
-}
-
-// GroupKey returns the encryption key of the last snapshot of a group of kv, or nil if the snapshot
-// is not encrypted. The encryption (age) gives each file a key of its own, so a node that gets this
-// key can open nothing else. GroupKey learns the key by decrypting the snapshot through a
-// keyRecorder.
-func (r *Reader) GroupKey(ctx context.Context, id wire.GroupID) (fileKey []byte, _ error) {
-	newest, found, err := r.NewestSnapshot(ctx, id)
-	if err != nil || !found {
-		return nil, err
-	}
-	private := r.Identities
-	defer func() { r.Identities = private }()
-	r.Identities = nil
-	for _, identity := range private {
-		r.Identities = append(r.Identities, keyRecorder{identity, &fileKey})
-	}
-	err = r.ReadPieces(ctx, []Piece{newest}, func(records.Extent, io.Reader) error { return nil })
-	return fileKey, err
-}
-
-// keyRecorder wraps a private key, which age calls an identity. When it opens a file, it stores
-// that file's key in fileKey.
-type keyRecorder struct {
-	age.Identity
-	fileKey *[]byte
-}
-
-func (k keyRecorder) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
-	fileKey, err := k.Identity.Unwrap(stanzas)
-	if err == nil {
-		*k.fileKey = slices.Clone(fileKey)
-	}
-	return fileKey, err
 }

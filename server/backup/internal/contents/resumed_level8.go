@@ -1,11 +1,9 @@
 package contents
 
 import (
-	"fmt"
 	"time"
 
 	"flotilla/internal/format/stage"
-	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
 )
 
@@ -40,26 +38,4 @@ func (a *Account) completeUntil(c chain) (time.Time, error) {
 	}
 	own := Watermarks{id.Group: {Group: id.Group, To: a.Recorded.End(id)}}
 	return own.completeUntil(c)
-}
-
-// resumedError says that a restore has reached the end of a history whose group has gone on.
-type resumedError struct {
-	group wire.GroupID
-	as    string
-}
-
-func (e *resumedError) Error() string {
-	return fmt.Sprintf("%v: group %d was resumed, and its later writes belong to keyspace %s: restore that keyspace",
-		ErrNoMoment, e.group, e.as)
-}
-
-func (e *resumedError) Unwrap() error { return ErrNoMoment }
-
-// checkNotResumed fails if m lies after the end of c, and its group has gone on under another name.
-func (a *Account) checkNotResumed(c chain, m Moment) error {
-	later := a.laterName(records.HistoryID{Name: c.base.Name, Group: c.base.Group})
-	if later == "" || (!m.Time.IsZero() && m.Time.UnixMilli() <= c.End.Last) {
-		return nil
-	}
-	return &resumedError{c.base.Group, later}
 }

@@ -20,6 +20,19 @@ import (
 // packs.
 const spoolReserve = 4
 
+// ClusterRestore reads the whole cluster from the backup.
+type ClusterRestore struct {
+	replayer *Replayer
+	// isThorough makes a plan look for its objects, although the inventory lists them.
+	isThorough bool
+}
+
+// NewClusterRestore returns a ClusterRestore. A dry run sets isThorough, because it reads no
+// keyspace, and so would not notice a missing object.
+func NewClusterRestore(replayer *Replayer, isThorough bool) *ClusterRestore {
+	return &ClusterRestore{replayer: replayer, isThorough: isThorough}
+}
+
 // Saved returns the cluster as the backup has it at a time, group by group. The zero time stands
 // for the latest state. It is for flotilla's own restore, which compares each group with other
 // sources. Closing the result closes r.
@@ -34,7 +47,7 @@ const spoolReserve = 4
 //     far its log is known to have reached, and Lacks says in words which writes may be missing.
 //
 // A keyspace's data is read only when the caller opens it.
-func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error) {
+func (r *ClusterRestore) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error) {
 	p, err := r.PlanCluster(ctx, at, (*Plan).adoptLaterKeyspaces)
 	if err != nil {
 		return nil, err
@@ -42,21 +55,21 @@ func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error
 
 	// Take the backup's settings from the newest saved catalog. Otherwise a restore of an earlier
 	// moment would advise the use of outdated encryption keys, or of none.
-	p.Catalog.Groups[0].Backup = p.newest.Backup()
+	p.Catalog.Groups[0].Backup = p.Account.newest.Backup()
 	cluster := p.catalogOnly(ctx)
 	endSpool := func() {}
 	cluster.Close = sync.OnceFunc(func() {
 		endSpool()
-		r.Close()
+		r.replayer.reader.Close()
 	})
 	for g := range p.Catalog.Live() {
 		if g.ID != wire.MetadataGroup {
-			cluster.Groups[g.ID] = &saved.Group{From: r.url}
+			cluster.Groups[g.ID] = &saved.Group{From: r.replayer.reader.url}
 		}
 	}
 
 	for _, id := range p.adopted {
-		cluster.Groups[id.Group] = &saved.Group{From: r.url, NewName: id.Name}
+		cluster.Groups[id.Group] = &saved.Group{From: r.replayer.reader.url, NewName: id.Name}
 	}
 
 	var chains []chain
@@ -77,8 +90,8 @@ func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error
 	// The restore calls Begin before it opens the first group, with a directory for temporary
 	// files.
 	cluster.Begin = func(scratch string) {
-		r.TempDir = scratch
-		endSpool = r.beginSpool(chains, ScratchReserve+spoolReserve*largest)
+		r.replayer.Scratch.Dir = scratch
+		endSpool = r.replayer.beginSpool(chains, ScratchReserve+spoolReserve*largest)
 	}
 	return cluster, nil
 }
@@ -97,7 +110,7 @@ func (p *Plan) adoptLaterKeyspaces() {
 		}
 		p.adopted = append(p.adopted, id)
 		p.findKeyspace(id.Group, id.Name, []*History{history})
-		if err := p.lostEnd(history); err != nil {
+		if err := p.Account.lostEnd(history); err != nil {
 			p.addFault(id.Group, fmt.Errorf("keyspace %s ends early: %w", id.Name, err))
 		}
 	}
@@ -108,13 +121,13 @@ func (p *Plan) adoptLaterKeyspaces() {
 func (p *Plan) catalogOnly(ctx context.Context) *saved.Cluster {
 	state := p.Catalog.State
 	return &saved.Cluster{
-		ID:      p.Cluster(),
-		Name:    p.found.Name(ctx, p.Bucket),
+		ID:      p.Account.Reader.Cluster(),
+		Name:    p.Account.Reader.found.Name(ctx, p.Account.Reader.Bucket),
 		Catalog: p.Catalog.View,
 		Epoch:   max(p.Catalog.Epoch, epoch.Epoch(state.Epoch)),
 		Groups: map[wire.GroupID]*saved.Group{wire.MetadataGroup: {
 			Position: saved.Position{Index: state.Index, Term: state.Term, Committed: state.Index},
-			From:     p.url,
+			From:     p.Account.Reader.url,
 			Lacks:    "changes after " + FormatTime(p.Catalog.savedAt),
 		}},
 	}
@@ -134,16 +147,16 @@ func (s *State) saved() saved.State {
 
 // PlanCluster returns the plan for a time. It believes a fault only after another look (see
 // consult). extend, unless nil, adds to each plan before that is judged.
-func (r *Reader) PlanCluster(ctx context.Context, at time.Time, extend func(*Plan)) (p *Plan, _ error) {
-	err := r.Consult(ctx, AboutCluster(at), func(a *Account) (err error) {
-		p, err = a.NewPlan(ctx)
+func (r *ClusterRestore) PlanCluster(ctx context.Context, at time.Time, extend func(*Plan)) (p *Plan, _ error) {
+	err := r.replayer.reader.Consult(ctx, AboutCluster(at), func(a *Account) (err error) {
+		p, err = NewPlan(ctx, a, r.replayer)
 		if err != nil {
 			return err
 		}
 		if extend != nil {
 			extend(p)
 		}
-		if p.isInDoubt(ctx) {
+		if r.isInDoubt(ctx, p) {
 			return errInDoubt
 		}
 		return nil
@@ -153,16 +166,16 @@ func (r *Reader) PlanCluster(ctx context.Context, at time.Time, extend func(*Pla
 
 // isInDoubt reports whether the plan has a fault. In a dry run, a plan from the inventory is also
 // in doubt unless all objects of its chains are found.
-func (p *Plan) isInDoubt(ctx context.Context) bool {
+func (r *ClusterRestore) isInDoubt(ctx context.Context, p *Plan) bool {
 	hasFault := slices.ContainsFunc(p.Remarks, func(x remark) bool { return x.fault != nil })
-	if hasFault || !p.mustLookForObjects() {
+	if hasFault || !r.isThorough || !p.Account.FromInventory {
 		return hasFault
 	}
 	var chains []chain
 	for _, k := range p.Keyspaces {
 		chains = append(chains, k.chain)
 	}
-	return errors.Join(p.lookForChains(ctx, chains)...) != nil
+	return errors.Join(lookForChains(ctx, p.Account.Reader.Bucket, chains)...) != nil
 }
 
 // distributeRemarks distributes the plan's remarks. Each becomes a fault of its group, a fault of
@@ -193,12 +206,12 @@ func (p *Plan) distributeRemarks(c *saved.Cluster) {
 func (p *Plan) describeKeyspace(g *saved.Group, id wire.GroupID) {
 	c := p.Keyspaces[id].chain
 	// The chain has all writes up to the time until, and ends at the log index c.end.To.
-	until, _ := p.completeUntil(c) // The plan already has a remark about this error.
+	until, _ := p.Account.completeUntil(c) // The plan already has a remark about this error.
 	g.Index = c.End.To
 	// The log has gone beyond the chain if the watermark (the record of how far the backup once
 	// reached) says so, or if a piece follows after a gap. For example, if the chain ends at 100
 	// and a later piece holds 121 to 150, then Index is 100 and Committed is 150.
-	g.Committed = max(c.End.To, p.Marks[id].To)
+	g.Committed = max(c.End.To, p.Account.Marks[id].To)
 	if c.afterGap != nil {
 		g.Committed = max(g.Committed, c.afterGap.To)
 	}
@@ -220,12 +233,12 @@ func (p *Plan) describeKeyspace(g *saved.Group, id wire.GroupID) {
 // index end. It returns 0 if the term cannot be found.
 func (p *Plan) findTerm(ctx context.Context, id wire.GroupID, end wire.Index) wire.Term {
 	source := p.Keyspaces[id]
-	term := p.lastTerm(ctx, source.History, end)
+	term := p.replayer.lastTerm(ctx, source.History, end)
 	// If the history comes from the inventory, it lacks the changes from before the newest base.
 	// The last command may be among those, so list the whole history and look again.
 	if term == 0 && source.fromInventory && len(source.History.OfKind(records.KindChanges)) > 0 {
-		_ = p.relist(ctx, source.History) // After an error the term stays unknown.
-		term = p.lastTerm(ctx, source.History, end)
+		_ = p.Account.Reader.relist(ctx, source.History) // After an error the term stays unknown.
+		term = p.replayer.lastTerm(ctx, source.History, end)
 	}
 	return term
 }
@@ -244,7 +257,7 @@ func (p *Plan) replayKeyspace(ctx context.Context, g *saved.Group, id wire.Group
 
 // lastTerm returns the term of the last command in the chain that ends at the index end. It returns
 // 0 if that command is stored only as part of a base, or if it cannot be read.
-func (r *Reader) lastTerm(ctx context.Context, history *History, end wire.Index) (term wire.Term) {
+func (r *Replayer) lastTerm(ctx context.Context, history *History, end wire.Index) (term wire.Term) {
 	// A base does not supply the term, so the term must come from a stored command. history.chains
 	// returns each chain in its longest form, which begins at its oldest base. So it also has the
 	// changes that precede a later base.
@@ -257,7 +270,7 @@ func (r *Reader) lastTerm(ctx context.Context, history *History, end wire.Index)
 	// Read the pieces from the newest back, until one has a command. term is then that of its last
 	// command.
 	for _, p := range slices.Backward(chains[i].changes) {
-		err := r.ReadPieces(ctx, []Piece{p}, func(_ records.Extent, content io.Reader) error {
+		err := r.reader.ReadPieces(ctx, []Piece{p}, func(_ records.Extent, content io.Reader) error {
 			return records.ReadChanges(content, func(c records.Change) error {
 				term = c.Term
 				return nil

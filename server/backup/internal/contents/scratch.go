@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"slices"
 
 	"flotilla/internal/format/state"
 	"flotilla/internal/sys/fileutil"
@@ -30,14 +29,19 @@ const (
 	usualRatio, extremeRatio, ampleBytes = 16, 4096, 16 << 30
 )
 
-// ErrScratch says that Source.TempDir cannot be written, or is too small for a keyspace.
-var ErrScratch = errors.New("not enough temporary disk space")
+// Scratch is the temporary disk space in which keyspaces are rebuilt.
+type Scratch struct {
+	// Dir is empty for the system's temporary directory.
+	Dir string
+	// FreeSpace, unless it is nil, replaces the query of the file system, in tests.
+	FreeSpace func(dir string) (int64, error)
+}
 
-func (r *Reader) scratchDir() string { return cmp.Or(r.TempDir, os.TempDir()) }
+func (s Scratch) path() string { return cmp.Or(s.Dir, os.TempDir()) }
 
-func (r *Reader) free(dir string) (int64, error) {
-	if r.FreeSpace != nil {
-		return r.FreeSpace(dir)
+func (s Scratch) free(dir string) (int64, error) {
+	if s.FreeSpace != nil {
+		return s.FreeSpace(dir)
 	}
 	return fileutil.FreeSpace(dir)
 }
@@ -55,14 +59,14 @@ func wrapScratchError(err error) error {
 // series of pieces. The restore replays it up to m, the time or revision to restore, in a temporary
 // directory that is called the scratch space. The keyspaces use that one after another, so each
 // chain must fit into it. checkSpace returns the scratch space that they need.
-func (r *Reader) checkSpace(ctx context.Context, chains []chain, m Moment) (int64, error) {
+func (r *Replayer) checkSpace(ctx context.Context, chains []chain, m Moment) (int64, error) {
 	// Create and remove a directory, to check that the scratch space can be written.
-	probe, err := os.MkdirTemp(r.TempDir, "flotilla-restore-")
+	probe, err := os.MkdirTemp(r.Scratch.Dir, "flotilla-restore-")
 	if err != nil {
 		return 0, fmt.Errorf("%w: %w", ErrScratch, err)
 	}
 
-	free, err := r.free(probe)
+	free, err := r.Scratch.free(probe)
 	err = errors.Join(err, os.Remove(probe))
 	if err != nil {
 		return 0, fmt.Errorf("%w: %w", ErrScratch, err)
@@ -84,7 +88,7 @@ func (r *Reader) checkSpace(ctx context.Context, chains []chain, m Moment) (int6
 		}
 		if need > free {
 			return 0, fmt.Errorf("%w: keyspace %s needs %d MiB in %s, which has %d MiB free",
-				ErrScratch, c.base.Name, need>>20+1, r.scratchDir(), free>>20)
+				ErrScratch, c.base.Name, need>>20+1, r.Scratch.path(), free>>20)
 		}
 		largest = max(largest, need)
 	}
@@ -97,35 +101,18 @@ func ampleSpace(stored int64) int64 {
 	return ScratchReserve + usualRatio*stored + min(extremeRatio*stored, ampleBytes)
 }
 
-// piecesUpTo returns the pieces of c that a replay up to m needs. Those are the base, and the
-// pieces of changes up to and including the first one that lies after m.
-func (c *chain) piecesUpTo(m Moment) []Piece {
-	changes := c.changes
-	if i := slices.IndexFunc(changes, m.precedes); i >= 0 {
-		changes = changes[:i+1]
-	}
-	return append([]Piece{c.base}, changes...)
-}
-
-func storedBytes(pieces []Piece) (n int64) {
-	for _, p := range pieces {
-		n += p.Size()
-	}
-	return n
-}
-
 // measure computes the scratch space of a chain by reading its base and changes without storing
 // them. If a piece is damaged or missing, it returns the space up to there without an error,
 // because the replay will deal with that piece.
-func (r *Reader) measure(ctx context.Context, c chain, m Moment) (int64, error) {
+func (r *Replayer) measure(ctx context.Context, c chain, m Moment) (int64, error) {
 	size := measurement{scratch: ScratchReserve}
-	err := r.ReadPieces(ctx, c.piecesUpTo(m), func(e records.Extent, content io.Reader) error {
+	err := r.reader.ReadPieces(ctx, c.piecesUpTo(m), func(e records.Extent, content io.Reader) error {
 		if e.Kind == records.KindBase {
 			return size.addBase(content)
 		}
 		err := records.ReadChanges(content, size.addChange)
 		// Stop at the chain's last log index, or once the changes have passed m.
-		if err == nil && (e.To >= c.End.To || m.precedes(Piece{Extent: e})) {
+		if err == nil && (e.To >= c.End.To || Piece{Extent: e}.IsAfter(m)) {
 			return ErrStopReading
 		}
 		return err
@@ -165,4 +152,17 @@ func (m *measurement) addBase(content io.Reader) error {
 func (m *measurement) addChange(c records.Change) error {
 	m.addRecord(c.Data)
 	return nil
+}
+
+// A spool may fill 1/spoolShare of the free space in the directory for temporary files.
+const spoolShare = 4
+
+// beginSpool caches packs on disk if several chains are to be read. reserved is the scratch space
+// that the caller needs for other files. The caller must call end afterwards.
+func (r *Replayer) beginSpool(chains []chain, reserved int64) (end func()) {
+	if len(chains) < 2 {
+		return func() {}
+	}
+	free, _ := r.Scratch.free(r.Scratch.path())
+	return r.reader.BeginSpool(r.Scratch.Dir, (free-reserved)/spoolShare)
 }

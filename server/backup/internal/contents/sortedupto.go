@@ -146,7 +146,7 @@ func (c *sortedUpToCheck) complete(ctx context.Context, id records.HistoryID, hi
 // seen. If its first pack was lost before the sorting and then put back, the floor has no end for
 // it, and only the catalog tells its name.
 func (a *Account) mayMissSortedPacks() bool {
-	if a.SortedUpTo.Sorted == 0 || a.newest.View == nil {
+	if a.Reader.SortedUpTo.Sorted == 0 || a.newest.View == nil {
 		return false
 	}
 	known := a.ByID()
@@ -158,15 +158,4 @@ func (a *Account) mayMissSortedPacks() bool {
 		}
 	}
 	return false
-}
-
-// dropSortedUpToWith deletes the floor if it names one of the groups ids, which are purged. Storing
-// it without them could undo what a coordinator has just announced. The next sorting stores
-// another.
-func (r *Reader) dropSortedUpToWith(ctx context.Context, ids []wire.GroupID) error {
-	isPurged := func(end records.SortedEnd) bool { return slices.Contains(ids, end.ID.Group) }
-	if !slices.ContainsFunc(ReadSortedUpTo(ctx, r.Bucket, r.TimelineID).Ends, isPurged) {
-		return nil
-	}
-	return r.Bucket.Delete(ctx, []string{records.SortedUpToKey(r.TimelineID)})
 }

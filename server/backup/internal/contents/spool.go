@@ -10,9 +10,6 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// A spool may fill 1/spoolShare of the free space in the directory for temporary files.
-const spoolShare = 4
-
 // spool caches whole packs in a temporary file while many keyspaces are restored.
 //
 // Without the cache, a restore would make one request per pack and keyspace. With it, the first
@@ -42,27 +39,16 @@ type spooled struct {
 	tried, whole bool
 }
 
-// beginSpool sets r.spool if several keyspaces are to be read. chains has one element for each,
-// which lists the stored data that it is restored from. reserved is the temporary disk space that
-// the caller needs for other files, and that does not count as free for the spool. The caller must
-// call end afterwards.
-func (r *Reader) beginSpool(chains []chain, reserved int64) (end func()) {
-	if len(chains) < 2 {
-		return func() {}
-	}
-	free, _ := r.free(r.scratchDir())
-	file, err := os.CreateTemp(r.TempDir, "flotilla-packs-")
+// BeginSpool makes r cache up to limit bytes of whole packs in a temporary file in dir. The caller
+// must call end afterwards.
+func (r *Reader) BeginSpool(dir string, limit int64) (end func()) {
+	file, err := os.CreateTemp(dir, "flotilla-packs-")
 	if err != nil {
 		return func() {}
 	}
-
 	_ = os.Remove(file.Name()) // Unlink the file now, so that a killed process leaves nothing.
-	r.spool = &spool{
-		file:  file,
-		tails: r.tails,
-		limit: (free - reserved) / spoolShare,
-		packs: map[string]*spooled{},
-	}
+
+	r.spool = &spool{file: file, tails: r.tails, limit: limit, packs: map[string]*spooled{}}
 	return func() {
 		r.spool = nil
 		_ = file.Close() // The content is not needed again.

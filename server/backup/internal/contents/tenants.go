@@ -44,20 +44,20 @@ func TakenOver(all []Namesake) (groups []wire.GroupID) {
 // Namesakes is like Groups, but also says whose each keyspace was. If the last one of the name was
 // deleted and has no data left, it ends with that. Without the decryption key it knows no tenants.
 // It is exported for flotilla's own packages.
-func (r *Reader) Namesakes(ctx context.Context, name string) ([]Namesake, error) {
+func (l *Lister) Namesakes(ctx context.Context, name string) ([]Namesake, error) {
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return nil, err
 	}
-	a, err := r.ReadAccount(ctx, Question{Names: []string{name}, Need: WholeHistory})
+	a, err := l.reader.ReadAccount(ctx, Question{Names: []string{name}, Need: WholeHistory})
 	if err != nil {
 		return nil, err
 	}
 
-	return a.namesakes(ctx, name)
+	return namesakesIn(ctx, a, name)
 }
 
-// namesakes implements Namesakes, for an account of that one name.
-func (a *Account) namesakes(ctx context.Context, name string) (all []Namesake, err error) {
+// namesakesIn implements Namesakes, for an account of that one name.
+func namesakesIn(ctx context.Context, a *Account, name string) (all []Namesake, err error) {
 	var last savedRow
 	for _, history := range a.Histories {
 		if a.newest.View != nil {
@@ -66,30 +66,30 @@ func (a *Account) namesakes(ctx context.Context, name string) (all []Namesake, e
 		if err != nil && !isPieceError(err) {
 			return nil, err
 		}
-		all = append(all, Namesake{history.ID().Group, a.tenantOf(&last), last.Lineage, true})
+		all = append(all, Namesake{history.ID().Group, tenantOf(a, &last), last.Lineage, true})
 	}
 
 	if last.Name == "" || last.hasNameStill() {
 		return all, nil
 	}
-	purged, err := a.laterWithoutData(ctx, name, &last)
+	purged, err := laterWithoutData(ctx, a, name, &last)
 	if purged.Name != "" {
-		all = append(all, Namesake{Group: purged.ID, Tenant: a.tenantOf(&purged), Lineage: purged.Lineage})
+		all = append(all, Namesake{Group: purged.ID, Tenant: tenantOf(a, &purged), Lineage: purged.Lineage})
 	}
 	return all, err
 }
 
 // tenantOf returns the tenant id in a row, or 0. Below level 5 a restore does not pass it on.
-func (a *Account) tenantOf(row *savedRow) uint64 {
+func tenantOf(a *Account, row *savedRow) uint64 {
 	if row.Name == "" || !passesTenantIDsOn(row.in.View) {
 		return 0
 	}
-	return row.TenantID(a.Cluster())
+	return row.TenantID(a.Reader.Cluster())
 }
 
 // laterWithoutData returns the last deleted keyspace that has had name after the owner last, and
 // has no history. Its row is zero if there is none.
-func (a *Account) laterWithoutData(ctx context.Context, name string, last *savedRow) (savedRow, error) {
+func laterWithoutData(ctx context.Context, a *Account, name string, last *savedRow) (savedRow, error) {
 	stored := a.ByID()
 	lastIn := func(c savedCatalog) (latest savedRow) {
 		after := last
@@ -128,13 +128,6 @@ func (a *Account) laterWithoutData(ctx context.Context, name string, last *saved
 		}
 	}
 	return savedRow{}, nil
-}
-
-// mayPrecedeDeletion reports whether catalogs[i] may be the last that has some group.
-func mayPrecedeDeletion(catalogs []Piece, i int) bool {
-	// The mark in a key may be one catalog late (see deletionMark), so only the catalog after the
-	// next one shows that nothing was deleted.
-	return i+2 >= len(catalogs) || catalogs[i].Revision != catalogs[i+2].Revision
 }
 
 // isAfter reports whether r has had its name after other. Without ranks the ids must do.

@@ -6,6 +6,7 @@ import (
 	"sort"
 
 	"flotilla/catalog"
+	"flotilla/internal/format/level"
 	"flotilla/internal/format/stage"
 	"flotilla/server/backup/internal/records"
 )
@@ -112,7 +113,7 @@ func (a *Account) readOlderCatalog(ctx context.Context, p Piece) (savedCatalog, 
 	if c, found := a.parsed[p.ID()]; found && p.unusable == nil {
 		return c, nil
 	}
-	c, err := a.ReadCatalog(ctx, p)
+	c, err := a.Reader.ReadCatalog(ctx, p)
 	if err != nil {
 		return c, err
 	}
@@ -149,3 +150,7 @@ func (a *Account) catalogsAround(
 	})
 	return last, next, lastErr
 }
+
+// recordsTenures reports whether a keyspace that lost its name got a catalog.Tenure, and was
+// shipped to every new location. Otherwise the files whose names end in _level8.go stand in.
+func recordsTenures(v *catalog.View) bool { return v.Level() >= level.Version09 }

@@ -348,3 +348,10 @@ func (t *TimeOrder) describe(first, last wire.Index) string {
 	return fmt.Sprintf("%v; between %s and %s, --at may be refused, and --revision is exact",
 		falls[0], FormatTime(from), FormatTime(until))
 }
+
+// LookAhead is how far a restore at least reads commands past its point in time, in milliseconds,
+// to see whether their times go backwards. For later pieces it relies on their first and last
+// times, which are known without reading them. A sorting keeps falls visible there (splitRun).
+// The exception is a fall between two sortings, if the first section of the later one overlaps the
+// earlier one. The first time of that object belongs to an index before the fall.
+const LookAhead = 10 * 60 * 1000

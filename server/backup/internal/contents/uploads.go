@@ -97,8 +97,8 @@ func LastPiece(pieces []Piece) Piece {
 func (a *Account) withLost(ctx context.Context, id wire.GroupID, snapshots []Piece) []Piece {
 	snapshots = slices.Clone(snapshots)
 	newest := LastPiece(snapshots)
-	if recorded := a.Recorded.newestSnapshot(a.TimelineID, id); recorded.To > newest.To {
-		return append(snapshots, a.lostSnapshot(recorded.Extent))
+	if recorded := a.Recorded.newestSnapshot(a.Reader.TimelineID, id); recorded.To > newest.To {
+		return append(snapshots, a.Reader.lostSnapshot(recorded.Extent))
 	}
 
 	// An unchanged catalog may be saved again under a lower key (see catalogIndex), which raises
@@ -108,7 +108,7 @@ func (a *Account) withLost(ctx context.Context, id wire.GroupID, snapshots []Pie
 		return snapshots
 	}
 	if len(snapshots) > 0 {
-		index, err := a.snapshotIndex(ctx, newest)
+		index, err := a.Reader.snapshotIndex(ctx, newest)
 		if err != nil || index >= mark.To {
 			snapshots[len(snapshots)-1].unusable = err
 			return snapshots
@@ -117,7 +117,7 @@ func (a *Account) withLost(ctx context.Context, id wire.GroupID, snapshots []Pie
 	// A watermark lacks the snapshot's time, so that of the last successful audit stands for it.
 	at := max(newest.Last, mark.Seen)
 	lost := records.Extent{Kind: records.KindSnapshot, Group: id, To: mark.To, First: at, Last: at}
-	return append(snapshots, a.lostSnapshot(lost))
+	return append(snapshots, a.Reader.lostSnapshot(lost))
 }
 
 // lostSnapshot returns the piece for a lost snapshot. Its error names the folder, because a

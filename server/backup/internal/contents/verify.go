@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"slices"
 	"time"
@@ -18,9 +17,6 @@ import (
 
 // maxVerifyRounds bounds how often a keyspace is verified while its backup keeps changing.
 const maxVerifyRounds = 32
-
-// ErrDiffers says that the commands in a backup do not lead to the state that the keyspace had.
-var ErrDiffers = errors.New("the hashes differ")
 
 // Verdict is the result of verifying one Span, which is a period of a keyspace's history that the
 // backup holds without a gap. A Verdict can also be about one object that belongs to no span.
@@ -39,36 +35,6 @@ type Verdict struct {
 	// Err is nil if the span is intact. Otherwise it is an *ObjectError, ErrDiffers, ErrNoMoment if
 	// data is missing, or an error of the bucket.
 	Err error `json:"-"`
-}
-
-// Verify checks that the backup can be restored. It replays every span of the keyspace with that
-// name, or of all keyspaces if the name is empty. On the way it compares the hash of the replayed
-// state with that of each later full copy (base) in the backup. live may hold the hashes of the
-// running keyspaces, each at some log index. If the backup reaches that index, Verify compares with
-// that hash too.
-//
-// Verify calls report for each span, and for each loss that would keep a restore from being exact.
-// Without a name it also reads the newest snapshot of each other group, including the catalog.
-// It returns an error if the bucket or the temporary disk space fails.
-func (r *Reader) Verify(
-	ctx context.Context,
-	name string,
-	live map[wire.GroupID]flotilla.StateHash,
-	report func(Verdict),
-) error {
-	return (&Verification{Reader: r, Name: name, live: live, report: report}).run(ctx)
-}
-
-// VerifyLatest is like Verify, but checks only what a recovery of the latest state reads: the
-// newest base of each keyspace that exists, and the changes after it. A keyspace that has lost its
-// name counts only if it is in live.
-func (r *Reader) VerifyLatest(
-	ctx context.Context,
-	name string,
-	live map[wire.GroupID]flotilla.StateHash,
-	report func(Verdict),
-) error {
-	return (&Verification{Reader: r, Name: name, live: live, report: report, Latest: true}).run(ctx)
 }
 
 // Verification is the state of one call of Verify, or of VerifyLatest if latest is set.
@@ -91,7 +57,9 @@ func (r *Reader) VerifyLatest(
 //
 // live has the hash and the index of each running keyspace. It is empty if no cluster was asked.
 type Verification struct {
-	*Reader
+	reader   *Reader
+	replayer *Replayer
+
 	Name   string
 	live   map[wire.GroupID]flotilla.StateHash
 	report func(Verdict)
@@ -100,14 +68,26 @@ type Verification struct {
 	deletedAt map[records.HistoryID]int64
 }
 
-func (x *Verification) run(ctx context.Context) error {
+// NewVerification returns a verification of the keyspace name, or of all keyspaces if name is
+// empty. live contains the hashes of the running keyspaces. report receives the verdicts.
+func NewVerification(
+	replayer *Replayer,
+	name string,
+	live map[wire.GroupID]flotilla.StateHash,
+	report func(Verdict),
+) *Verification {
+	return &Verification{reader: replayer.reader, replayer: replayer, Name: name, live: live, report: report}
+}
+
+// Run verifies the backup. It returns an error only if the bucket or the scratch space fails.
+func (x *Verification) Run(ctx context.Context) error {
 	if err := x.awaitCatalog(ctx); err != nil {
 		return err
 	}
 	var a *Account
 	var ofGroups []Verdict
 	q := Question{Names: []string{x.Name}, allGroups: x.Name == "", Need: WholeHistory, waits: true}
-	err := x.Consult(ctx, q, func(read *Account) (err error) {
+	err := x.reader.Consult(ctx, q, func(read *Account) (err error) {
 		a = read
 		ofGroups, err = x.verifyGroups(ctx, a)
 		if err != nil {
@@ -125,8 +105,8 @@ func (x *Verification) run(ctx context.Context) error {
 	}
 
 	// Report the packs that the listing has found to be unreadable.
-	for _, key := range slices.Sorted(maps.Keys(x.Unreadable)) {
-		x.report(Verdict{Err: x.Unreadable[key]})
+	for _, key := range slices.Sorted(maps.Keys(x.reader.Unreadable)) {
+		x.report(Verdict{Err: x.reader.Unreadable[key]})
 	}
 	if err := x.verifyKeyspaces(ctx, a); err != nil {
 		return err
@@ -149,7 +129,7 @@ func hasFault(verdicts []Verdict) bool {
 // awaitCatalog waits up to two upload intervals for the first catalog, if the cluster is running.
 func (x *Verification) awaitCatalog(ctx context.Context) error {
 	for began := time.Now(); len(x.live) > 0 && time.Since(began) <= 2*ShipInterval; {
-		if _, found, err := x.NewestSnapshot(ctx, wire.MetadataGroup); found || err != nil {
+		if _, found, err := x.reader.NewestSnapshot(ctx, wire.MetadataGroup); found || err != nil {
 			return err
 		}
 		if err := syncutil.Sleep(ctx, ShipInterval/5); err != nil {
@@ -192,7 +172,7 @@ func (x *Verification) verifyGroups(ctx context.Context, a *Account) (results []
 	}
 
 	// A restore may take the snapshots from the inventory, which must then have the newest ones.
-	asRestore, err := a.readGroups(ctx, AboutGroups)
+	asRestore, err := a.Reader.readGroups(ctx, AboutGroups)
 	if err != nil {
 		return nil, err
 	}
@@ -205,13 +185,13 @@ func (x *Verification) verifyGroups(ctx context.Context, a *Account) (results []
 		case id == wire.MetadataGroup:
 			v.Err = a.catalogFault()
 			if v.Err == nil {
-				v.Err = a.checkParts(ctx, a.newest.Parts)
+				v.Err = a.Reader.checkParts(ctx, a.newest.Parts)
 				if v.Err != nil && !isFaultOfObject(v.Err) {
 					return nil, v.Err
 				}
 			}
 		case len(snapshots) > 0:
-			v.Err = a.ReadPieces(ctx, []Piece{p}, Discard)
+			v.Err = a.Reader.ReadPieces(ctx, []Piece{p}, Discard)
 			if v.Err != nil && !isPieceError(v.Err) {
 				return nil, v.Err
 			}
@@ -261,7 +241,7 @@ func (x *Verification) verifyKeyspaces(ctx context.Context, a *Account) error {
 		if err := syncutil.Sleep(ctx, rereadDelay); err != nil {
 			return err
 		}
-		a, err = x.awaitAccount(ctx, Question{Names: names, Need: WholeHistory, waits: true})
+		a, err = x.reader.awaitAccount(ctx, Question{Names: names, Need: WholeHistory, waits: true})
 		if err != nil {
 			return err
 		}
@@ -303,11 +283,11 @@ func (x *Verification) verifyRound(
 
 	// Check that the replays fit on the disk. The space that remains is for the spool, a temporary
 	// file that saves downloading a pack once for each of its keyspaces.
-	needed, err := x.checkSpace(ctx, chains, Moment{})
+	needed, err := x.replayer.checkSpace(ctx, chains, Moment{})
 	if err != nil {
 		return nil, err
 	}
-	defer x.beginSpool(chains, needed)()
+	defer x.replayer.beginSpool(chains, needed)()
 
 	for _, name := range slices.Sorted(maps.Keys(suspects)) {
 		s := suspects[name]
@@ -333,14 +313,14 @@ func (s *suspect) isConfirmedBy(now *suspect) bool {
 	left := map[PieceID]bool{}
 	gaps := map[records.HistoryID]int{}
 	for _, history := range now.histories {
-		gaps[history.ID()] = history.countGaps()
+		gaps[history.ID()] = countGaps(history)
 		for _, p := range history.Pieces {
 			left[p.ID()] = true
 		}
 	}
 	for _, history := range s.histories {
 		hasLostPieces := slices.ContainsFunc(history.Pieces, func(p Piece) bool { return !left[p.ID()] })
-		if hasLostPieces || gaps[history.ID()] < history.countGaps() {
+		if hasLostPieces || gaps[history.ID()] < countGaps(history) {
 			return false
 		}
 	}
@@ -348,7 +328,7 @@ func (s *suspect) isConfirmedBy(now *suspect) bool {
 }
 
 // countGaps returns how many chains of the history end at a gap.
-func (history *History) countGaps() int {
+func countGaps(history *History) int {
 	return len(slices.DeleteFunc(history.Chains(), func(c chain) bool { return c.afterGap == nil }))
 }
 
@@ -383,10 +363,10 @@ func (x *Verification) replayHistory(ctx context.Context, history *History) (res
 	// A transient error means that sorting has just moved an object, or that a download was
 	// garbled. In that case the pieces are listed again, and reread repeats the verification.
 	err := reread(ctx, func() error {
-		results = x.verifyHistory(ctx, x.partToVerify(history), x.live)
+		results = x.verifyHistory(ctx, x.partToVerify(history))
 		for _, v := range results {
 			if isTransient(v.Err) {
-				return cmp.Or(x.relist(ctx, history), v.Err)
+				return cmp.Or(x.reader.relist(ctx, history), v.Err)
 			} else if errors.Is(v.Err, ErrScratch) || (errors.Is(v.Err, ErrUndelivered) && !isPieceError(v.Err)) {
 				// The scratch space has failed, or the bucket delivers nothing at all. Neither says
 				// anything about this history.
@@ -405,7 +385,7 @@ func (x *Verification) replayHistory(ctx context.Context, history *History) (res
 	if len(results) > 0 {
 		v := &results[len(results)-1]
 		c, _ := history.newestChain()
-		if errors.Is(v.Err, ErrDamaged) && c.afterGap == nil && x.isRestorable(ctx, history, c) {
+		if errors.Is(v.Err, ErrDamaged) && c.afterGap == nil && x.replayer.isRestorable(ctx, history, c) {
 			v.Err = fmt.Errorf("%w; the latest state can be restored without it", v.Err)
 		}
 	}
@@ -428,12 +408,7 @@ func (x *Verification) partToVerify(history *History) *History {
 
 // isRestorable reports whether the state at the end of c can be restored, if need be from other
 // pieces than those of c.
-func (r *Reader) isRestorable(ctx context.Context, history *History, c chain) bool {
+func (r *Replayer) isRestorable(ctx context.Context, history *History, c chain) bool {
 	s, err := r.replayWithFallback(ctx, history, c, Moment{})
 	return s != nil && errors.Join(err, s.Close()) == nil
-}
-
-func Discard(_ records.Extent, content io.Reader) error {
-	_, err := io.Copy(io.Discard, content)
-	return err
 }

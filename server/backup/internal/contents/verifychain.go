@@ -13,11 +13,7 @@ import (
 
 // verifyHistory returns a verdict for each chain of a history. Changes without any base give one
 // failed verdict.
-func (r *Reader) verifyHistory(
-	ctx context.Context,
-	history *History,
-	live map[wire.GroupID]flotilla.StateHash,
-) (results []Verdict) {
+func (x *Verification) verifyHistory(ctx context.Context, history *History) (results []Verdict) {
 	chains, spans := history.Chains(), history.spans()
 	// If there is no chain, err is the error that a restore would report.
 	_, err := chooseChain([]*History{history}, Moment{})
@@ -26,7 +22,7 @@ func (r *Reader) verifyHistory(
 	}
 	for i, c := range chains {
 		v := Verdict{Span: spans[i], End: c.End.To}
-		v.Err = r.verifyChain(ctx, history, c, live, &v)
+		v.Err = x.verifyChain(ctx, history, c, &v)
 		// afterGap is the first piece beyond a gap at the end of the chain. If it is a base, the
 		// backup has only been interrupted. If it has changes, objects were lost, because changes
 		// are uploaded only where they continue an earlier piece.
@@ -46,7 +42,7 @@ type checkpoint struct {
 }
 
 // checkpointsOf returns the checkpoints of the chain c, ordered by index.
-func (history *History) checkpointsOf(c chain, live map[wire.GroupID]flotilla.StateHash) (points []checkpoint) {
+func checkpointsOf(history *History, c chain, live map[wire.GroupID]flotilla.StateHash) (points []checkpoint) {
 	inChain := func(i flotilla.Index) bool { return c.base.To <= i && i <= c.End.To }
 	for _, base := range history.OfKind(records.KindBase) {
 		if base.Extent != c.base.Extent && inChain(base.To) {
@@ -69,16 +65,10 @@ func (history *History) checkpointsOf(c chain, live map[wire.GroupID]flotilla.St
 
 // verifyChain replays the chain c, compares the state at each checkpoint, and records the
 // comparisons in v.
-func (r *Reader) verifyChain(
-	ctx context.Context,
-	history *History,
-	c chain,
-	live map[wire.GroupID]flotilla.StateHash,
-	v *Verdict,
-) error {
-	running := live[c.base.Group]
-	points := history.checkpointsOf(c, live)
-	s, err := r.loadBase(ctx, c.base)
+func (x *Verification) verifyChain(ctx context.Context, history *History, c chain, v *Verdict) error {
+	running := x.live[c.base.Group]
+	points := checkpointsOf(history, c, x.live)
+	s, err := x.replayer.loadBase(ctx, c.base)
 	if err != nil {
 		return err
 	}
@@ -88,7 +78,7 @@ func (r *Reader) verifyChain(
 	// from points.
 	compareBefore := func(index flotilla.Index) error {
 		for ; len(points) > 0 && points[0].index < index; points = points[1:] {
-			if err := r.compare(ctx, s, points[0], running.Sum, c.End.To, v); err != nil {
+			if err := x.compare(ctx, s, points[0], running.Sum, c.End.To, v); err != nil {
 				return err
 			}
 		}
@@ -99,7 +89,7 @@ func (r *Reader) verifyChain(
 	// pieces up to an index.
 	times := NewTimeOrder(history)
 	times.consumePieces(c.base.To, commandsUnread)
-	err = r.advance(ctx, s, c.changes, func(next records.Change) (bool, error) {
+	err = x.replayer.advance(ctx, s, c.changes, func(next records.Change) (bool, error) {
 		times.addCommand(next)
 		return true, compareBefore(next.Index)
 	})
@@ -115,7 +105,7 @@ func (r *Reader) verifyChain(
 // compare checks the replayed state s against the checkpoint p. running is the hash of the running
 // keyspace, and end is the last index of the chain. If the running keyspace is beyond end, a
 // different hash is no error.
-func (r *Reader) compare(
+func (x *Verification) compare(
 	ctx context.Context,
 	s *State,
 	p checkpoint,
@@ -137,7 +127,7 @@ func (r *Reader) compare(
 
 	// Load the base in place of the replayed state. That gives its hash, and the replay goes on
 	// from it.
-	if err := r.rebase(ctx, s, *p.base); err != nil {
+	if err := x.replayer.rebase(ctx, s, *p.base); err != nil {
 		return err
 	}
 	want, err := s.Sum()
@@ -148,47 +138,4 @@ func (r *Reader) compare(
 		v.Compared++
 	}
 	return err
-}
-
-// rebase replaces the temporary file of s by a new one that is loaded from base. A file keeps
-// everything that was ever written to it, so one file for a whole span could outgrow the disk.
-func (r *Reader) rebase(ctx context.Context, s *State, base Piece) error {
-	err := s.Close()
-	s.store = nil
-	if err != nil {
-		return err
-	}
-	fresh, err := r.loadBase(ctx, base)
-	if err == nil {
-		s.dir = fresh.dir
-		s.store = fresh.store
-		s.Machine = fresh.Machine
-	}
-	return err
-}
-
-// stages divides the history into chains that each lead from one base to the next. They serve to
-// estimate the scratch space, since a verification holds only one stage there at a time.
-func (history *History) stages() (stages []chain) {
-	bases := history.OfKind(records.KindBase)
-	changes := history.OfKind(records.KindChanges)
-	for i, base := range bases {
-		c, reached := chain{base: base}, base.To
-		for _, p := range changes {
-			// Stop at a gap, or once the next base is reached.
-			if p.From > reached || (i+1 < len(bases) && reached >= bases[i+1].To) {
-				break
-			} else if p.To > reached {
-				// Pieces may overlap, so p.after notes the index after which p is needed.
-				p.after, reached = reached, p.To
-				c.changes = append(c.changes, p)
-			}
-		}
-		c.End.To = reached
-		if i+1 < len(bases) {
-			c.End.To = min(reached, bases[i+1].To)
-		}
-		stages = append(stages, c)
-	}
-	return stages
 }

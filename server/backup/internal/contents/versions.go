@@ -57,7 +57,7 @@ type OldVersions struct {
 
 // KeepsVersions reports whether the bucket may still have objects that were deleted. It needs no
 // rights beyond those of Purge. It is exported for flotilla's own packages.
-func (r *Reader) KeepsVersions(ctx context.Context) (bool, error) {
+func KeepsVersions(ctx context.Context, r *Reader) (bool, error) {
 	versioner, canKeep := WithoutRetries(r.Bucket).(storage.Versioner)
 	if !canKeep {
 		return false, nil
@@ -65,11 +65,11 @@ func (r *Reader) KeepsVersions(ctx context.Context) (bool, error) {
 	return versioner.KeepsVersions(ctx, records.ProbeKey(r.TimelineID))
 }
 
-// OldVersions looks for noncurrent versions with data of the keyspaces that q selects. An error
+// FindOldVersions looks for noncurrent versions with data of the keyspaces that q selects. An error
 // means that there may be some, and comes with a result for the whole backup.
 //
 // It is exported for flotilla's own packages.
-func (r *Reader) OldVersions(ctx context.Context, q VersionQuery) (OldVersions, error) {
+func FindOldVersions(ctx context.Context, r *Reader, q VersionQuery) (OldVersions, error) {
 	versioner, canKeep := WithoutRetries(r.Bucket).(storage.Versioner)
 	if !canKeep {
 		return OldVersions{}, nil

@@ -1,12 +1,10 @@
 package contents
 
 import (
-	"bytes"
 	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"flotilla"
@@ -98,31 +96,6 @@ func eachWatermarkObject(
 		}
 	}
 	return nil
-}
-
-// dropFromWatermarks removes the watermarks of the groups ids, which are being purged. A recovery
-// whose survivors have missed the deletion would otherwise wait for objects that seem lost.
-//
-// Each object is replaced by one with the same time in its name, because that time says how long
-// the timeline was written to.
-func (r *Reader) dropFromWatermarks(ctx context.Context, ids []wire.GroupID) error {
-	return eachWatermarkObject(ctx, r.Bucket, r.TimelineID, func(key string, marks []records.Watermark) error {
-		isPurged := func(mark records.Watermark) bool { return slices.Contains(ids, mark.Group) }
-		if !slices.ContainsFunc(marks, isPurged) {
-			return nil
-		}
-		// An object that has no watermark left stays too, for the sake of that time.
-		replacement := records.WithNewSuffix(key)
-		content := records.EncodeWatermarks(slices.DeleteFunc(marks, isPurged), r.TimelineID)
-		err := r.Bucket.Put(ctx, replacement, bytes.NewReader(content))
-		if err == nil {
-			err = r.checkOwner(replacement)
-		}
-		if err != nil {
-			return errors.Join(fmt.Errorf("replace %s: %w", key, err), r.Bucket.Delete(ctx, []string{replacement}))
-		}
-		return r.Bucket.Delete(ctx, []string{key})
-	})
 }
 
 // completeUntil returns the time up to which the state at the end of chain c is known to have been

@@ -17,7 +17,7 @@ type restoredCatalog struct {
 	t *testing.T
 }
 
-func savedAt(t *testing.T, l Level) *restoredCatalog {
+func SavedAt(t *testing.T, l Level) *restoredCatalog {
 	v := &View{
 		Born: true, Applied: 10, Epoch: 3, EpochTerm: 3,
 		Settings: Settings{Groups: 1, Replication: 1},
@@ -52,7 +52,7 @@ func (c *restoredCatalog) do(change Change) wire.GroupID {
 
 func TestRestoredCatalogPicksHighIDsAndTakesLowOnes(t *testing.T) {
 	for l := level.Keyspaces; l <= level.Top; l++ {
-		c := savedAt(t, l)
+		c := SavedAt(t, l)
 		c.restore(firstPicked)
 		if got := c.Level(); got != max(l, level.Version06) {
 			t.Errorf("level %d has become %d", l, got)
@@ -65,7 +65,7 @@ func TestRestoredCatalogPicksHighIDsAndTakesLowOnes(t *testing.T) {
 }
 
 func TestRestoreOpensTheIDsThatARecoveryHasSkipped(t *testing.T) {
-	c := savedAt(t, level.Top)
+	c := SavedAt(t, level.Top)
 	c.do(Recover{Gone: nodes(2), Applied: c.Applied})
 	deleted := c.do(CreateGroup{Voters: nodes(1)})
 	c.do(DeleteGroup{ID: deleted})
@@ -94,7 +94,7 @@ func TestRestoredCatalogSweeps(t *testing.T) {
 		"named ids beside version 0.10": {level.Version10, true, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := savedAt(t, tc.level)
+			c := SavedAt(t, tc.level)
 			c.restore(firstPicked)
 			var used []wire.GroupID
 			for n := range wire.GroupID(rounds) {

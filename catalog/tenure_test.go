@@ -36,8 +36,8 @@ func TestLosingANameNotesTheTenure(t *testing.T) {
 			wantOutcomes(t, apply(t, c, 1, change), Done)
 
 			g := wantStage(t, c, 3, want)
-			hasAccess := g.Last.Access.Equal(Access{Authorities: []Authority{"ca"}})
-			if g.Last.Order <= before || g.Last.Ended != 5000 || !hasAccess || g.Last.NeedsNoBackup {
+			HasAccess := g.Last.Access.Equal(Access{Authorities: []Authority{"ca"}})
+			if g.Last.Order <= before || g.Last.Ended != 5000 || !HasAccess || g.Last.NeedsNoBackup {
 				t.Errorf("the tenure is %+v after version %d", g.Last, before)
 			}
 			wantRoundTrips(t, c, path)

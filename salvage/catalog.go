@@ -37,7 +37,7 @@ import (
 // unknownCluster is the name of a cluster whose identity no catalog has.
 const unknownCluster = "flotilla"
 
-// readCatalog reads the catalog of d. If that is damaged or missing, it only sets d.noCatalog.
+// readCatalog reads the catalog of d. If that is damaged or missing, it only sets d.NoCatalog.
 func (j *job) readCatalog(ctx context.Context, d *directory) error {
 	var view *catalog.View
 	err := retryRead(ctx, func() (err error) {
@@ -51,16 +51,16 @@ func (j *job) readCatalog(ctx context.Context, d *directory) error {
 		return nil
 	case err == nil:
 		// A node that starts without its catalog creates an empty one.
-		d.noCatalog = &flotilla.ConfigError{Text: d.path + " has never been part of a cluster: leave it out"}
+		d.NoCatalog = &flotilla.ConfigError{Text: d.path + " has never been part of a cluster: leave it out"}
 		j.addNote("%s is empty", catalogPath(d.path))
 	case errors.Is(err, fs.ErrNotExist):
-		d.noCatalog = err
+		d.NoCatalog = err
 		j.addNote("%s is missing", catalogPath(d.path))
 	case errors.Is(err, syscall.EIO):
-		d.noCatalog = err
+		d.NoCatalog = err
 		j.addNote("%s is not used: %v", catalogPath(d.path), j.flagUnreadable(err))
 	case damaged:
-		d.noCatalog = err
+		d.NoCatalog = err
 		j.addNote("%s is damaged, and is not used", catalogPath(d.path))
 	default:
 		return err
@@ -273,7 +273,7 @@ func (j *job) editCatalog(own bool) (err error) {
 	unnamed = slices.Compact(slices.Sorted(slices.Values(unnamed)))
 	switch {
 	case isBlank && len(unnamed) == 0:
-		return j.dirs[0].noCatalog
+		return j.dirs[0].NoCatalog
 	case isBlank:
 		j.addNote("no catalog is left, so only keyspaces are saved, and neither kv nor any other group")
 	case len(unnamed) == 0 && j.cfg.Only == nil:

@@ -33,9 +33,9 @@ const lockWait = 200 * time.Millisecond
 // state of group 0.
 type directory struct {
 	path string
-	// view is nil if the catalog is damaged or missing, and noCatalog then says why.
+	// view is nil if the catalog is damaged or missing, and NoCatalog then says why.
 	view      *catalog.View
-	noCatalog error
+	NoCatalog error
 	// self is the directory's identity. Without a catalog, it has at most the generation from the
 	// record of starts, and the node that another catalog has for that generation.
 	self      catalog.Identity
@@ -76,7 +76,7 @@ func (j *job) open(ctx context.Context) error {
 			return err
 		}
 		if d.view == nil && !d.hasData() {
-			return d.noCatalog
+			return d.NoCatalog
 		}
 		j.noteAside(d)
 	}

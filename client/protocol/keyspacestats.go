@@ -94,15 +94,15 @@ const (
 // to 9 fields:
 //
 //	count, size, writes, watches, alarms  the totals
-//	hasAccess                             only in an array of 7 fields or more
-//	rows                                  11 columns each, or 13 if hasAccess is true
+//	HasAccess                             only in an array of 7 fields or more
+//	rows                                  11 columns each, or 13 if HasAccess is true
 //	stage records                         only in an array of 9 fields
 //	usage records                         only in an array of 8 fields or more
 func appendKeyspaceStats(dst []byte, s *Status, limit, end int) []byte {
 	t := &s.KeyspaceTotals
 	fields, columns := statsFieldsPlain, keyspaceColumnsPlain
-	hasAccess := slices.ContainsFunc(s.Keyspaces, KeyspaceStatus.HasAccess)
-	if hasAccess {
+	HasAccess := slices.ContainsFunc(s.Keyspaces, KeyspaceStatus.HasAccess)
+	if HasAccess {
 		fields, columns = statsFieldsWithAccess, keyspaceColumnsWithAccess
 	}
 
@@ -124,7 +124,7 @@ func appendKeyspaceStats(dst []byte, s *Status, limit, end int) []byte {
 		t.Alarms,
 	)
 	if fields >= statsFieldsWithAccess {
-		dst = wire.AppendBool(dst, hasAccess)
+		dst = wire.AppendBool(dst, HasAccess)
 	}
 
 	dst = appendList(dst, s.Keyspaces, limit, columns, func(dst []byte, k *KeyspaceStatus) []byte {
@@ -135,7 +135,7 @@ func appendKeyspaceStats(dst []byte, s *Status, limit, end int) []byte {
 		dst = wire.AppendBool(dst, k.Measured)
 		dst = appendCounts(dst, k.SizeBytes, k.QuotaBytes, k.Keys, k.Revision, tenths(k.WritesPerSecond))
 		dst = wire.AppendString(dst, cut(k.Alarm))
-		if hasAccess {
+		if HasAccess {
 			dst = appendCounts(wire.AppendBool(dst, k.Open), k.Authorities)
 		}
 		return dst
@@ -165,8 +165,8 @@ func readKeyspaceStats(r *wire.Reader, s *Status) {
 	if s.KeyspaceTotals.Count == 0 || fields < statsFieldsPlain {
 		r.Fail("keyspaces", wire.ErrInvalid)
 	}
-	hasAccess := fields >= statsFieldsWithAccess && r.Bool()
-	if hasAccess {
+	HasAccess := fields >= statsFieldsWithAccess && r.Bool()
+	if HasAccess {
 		columns = keyspaceColumnsWithAccess
 	}
 
@@ -184,7 +184,7 @@ func readKeyspaceStats(r *wire.Reader, s *Status) {
 			WritesPerSecond: rate(),
 			Alarm:           r.String(MaxTextBytes),
 		}
-		if hasAccess {
+		if HasAccess {
 			k.Open, k.Authorities = r.Bool(), count()
 		}
 		return k

@@ -114,7 +114,7 @@ func compare(t *testing.T, quarters *[4]quarter, gone float64) {
 		{"bytes of the catalogs", func(q *quarter) float64 { return q.catalogs.mean() }, 1, 0},
 		{"other bytes of the nodes", func(q *quarter) float64 { return q.otherBytes.mean() }, 0.05, 2 * nodes * names},
 		{"files and folders in the bucket", func(q *quarter) float64 { return q.objects.mean() }, 0.05, 0},
-		{"bytes of a saved catalog", func(q *quarter) float64 { return q.savedCatalog.mean() }, 0.05, names},
+		{"bytes of a saved catalog", func(q *quarter) float64 { return q.SavedCatalog.mean() }, 0.05, names},
 		{"other bytes in the bucket", func(q *quarter) float64 { return q.bucketBytes.mean() }, 0.05, 0},
 		{"entries of group 0 for a create", func(q *quarter) float64 { return q.creates.entries / q.creates.tenants }, 0.1, 0},
 		{"allocations for a create", func(q *quarter) float64 { return q.creates.allocations / q.creates.tenants }, 0.05, 0},

@@ -22,7 +22,7 @@ const sampleEvery = 7
 type quarter struct {
 	heap, goroutines, rows             series
 	files, logs, catalogs, otherBytes  series
-	objects, savedCatalog, bucketBytes series
+	objects, SavedCatalog, bucketBytes series
 	creates, turnovers                 cost
 }
 
@@ -79,7 +79,7 @@ func (q *quarter) sample(w *world) {
 		switch {
 		case info.IsDir():
 		case strings.Contains(path, "/groups/0/"):
-			q.savedCatalog.add(info.Size())
+			q.SavedCatalog.add(info.Size())
 		default:
 			bytes += info.Size()
 		}

@@ -285,8 +285,8 @@ func suspendCommand(name string, suspended bool) raceCommand {
 func memberCommands() []raceCommand {
 	moved := unusedAddress(903)
 	all := []raceCommand{
-		addCommand("add", unusedAddress(901)),
-		addCommand("add elsewhere", unusedAddress(902)),
+		AddCommand("add", unusedAddress(901)),
+		AddCommand("add elsewhere", unusedAddress(902)),
 		{
 			name: "replace-address", span: brief,
 			apply: func(s *raceState) bool {
@@ -312,7 +312,7 @@ func memberCommands() []raceCommand {
 	return all
 }
 
-func addCommand(name, address string) raceCommand {
+func AddCommand(name, address string) raceCommand {
 	return raceCommand{
 		name: name, span: brief,
 		apply: func(s *raceState) bool {

@@ -12,7 +12,7 @@ import (
 var worksForKeyspaces = []string{
 	"mvcc", "server/keyspaces", "server/etcd", "internal/host/replica/repair", "internal/host/replica/hashcheck",
 	"server/backup", "server/backup/internal/contents", "server/backup/internal/local", "server/backup/internal/progress",
-	"server/backup/internal/ship", "server/backup/internal/timeline",
+	"server/backup/internal/read", "server/backup/internal/ship", "server/backup/internal/timeline",
 }
 
 // mayStartUnguarded has the functions that start a goroutine or a timer without a guard.

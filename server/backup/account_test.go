@@ -20,6 +20,7 @@ import (
 	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/read"
 	"flotilla/server/backup/internal/records"
 	"flotilla/server/backup/internal/ship"
 )
@@ -27,7 +28,7 @@ import (
 // readers are the ways to read the latest state of the backup. Each fails if it finds a loss.
 var readers = map[string]func(ctx context.Context, r *backup.Reader, g wire.GroupID) error{
 	"verify": func(ctx context.Context, r *backup.Reader, _ wire.GroupID) (faults error) {
-		err := r.Verify(ctx, "", nil, func(v contents.Verdict) { faults = errors.Join(faults, v.Err) })
+		err := r.Verify(ctx, "", nil, func(v read.Verdict) { faults = errors.Join(faults, v.Err) })
 		return errors.Join(err, faults)
 	},
 	"restore": func(ctx context.Context, r *backup.Reader, _ wire.GroupID) error {
@@ -161,7 +162,7 @@ func TestVerifyFindsLostSnapshots(t *testing.T) {
 		// An audit that comes before the catalog is saved again must keep the proof.
 		c.remove(newest...)
 		var faults error
-		check(t, c.reader().Verify(t.Context(), "a", nil, func(v contents.Verdict) { faults = errors.Join(faults, v.Err) }))
+		check(t, c.reader().Verify(t.Context(), "a", nil, func(v read.Verdict) { faults = errors.Join(faults, v.Err) }))
 		if !errors.Is(faults, contents.ErrSnapshotLost) {
 			t.Errorf("the verification of one keyspace finds %v", faults)
 		}
@@ -193,7 +194,7 @@ func TestLatestStateNeedsNoSnapshotOfADeletedGroup(t *testing.T) {
 
 		check(t, os.Truncate(filepath.Join(c.source.URL, newest), 10))
 		c.expectLoss(g, true, "verify")
-		check(t, c.reader().VerifyLatest(ctx, "", nil, func(v contents.Verdict) { check(t, v.Err) }))
+		check(t, c.reader().VerifyLatest(ctx, "", nil, func(v read.Verdict) { check(t, v.Err) }))
 	})
 }
 

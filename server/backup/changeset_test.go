@@ -7,12 +7,12 @@ import (
 	"strings"
 
 	"flotilla/internal/format/mvccwire"
-	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/read"
 )
 
 // changes answers q for keyspace "a", with a line for each key. Unless q has groups, all may be
 // read.
-func (c *cluster) changes(q contents.ChangeQuery) (lines []string, doubt, err error) {
+func (c *cluster) changes(q read.ChangeQuery) (lines []string, doubt, err error) {
 	r := c.reader()
 	q.Name = "a"
 	if q.Groups == nil {
@@ -69,7 +69,7 @@ func (l *ledger) checkChanges() {
 		if after.revision == before.revision {
 			continue
 		}
-		q := contents.ChangeQuery{First: before.revision + 1, Last: after.revision}
+		q := read.ChangeQuery{First: before.revision + 1, Last: after.revision}
 		prefixes := [][]string{{""}, {"2/", "0/", "0/3"}, {"1/", ""}}[l.random.IntN(3)]
 		for _, prefix := range prefixes {
 			q.Keys = append(q.Keys, mvccwire.PrefixRange([]byte(prefix)))

@@ -15,6 +15,7 @@ import (
 	"flotilla/internal/format/mvccwire"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/read"
 )
 
 func deleteKeys(keys mvccwire.KeyRange) []byte {
@@ -25,13 +26,13 @@ var deleteAllKeys = deleteKeys(mvccwire.PrefixRange(nil))
 
 func (c *cluster) expectChanges(first, last int64, wantsDoubt bool, want ...string) {
 	c.t.Helper()
-	got, doubt, err := c.changes(contents.ChangeQuery{First: first, Last: last})
+	got, doubt, err := c.changes(read.ChangeQuery{First: first, Last: last})
 	if err != nil || (doubt != nil) != wantsDoubt || !slices.Equal(got, want) {
 		c.t.Errorf("revisions %d..%d: got %q, the doubt %v, and %v\nwant %q", first, last, got, doubt, err, want)
 	}
 }
 
-func (c *cluster) expectNoChanges(q contents.ChangeQuery, want error, text string) {
+func (c *cluster) expectNoChanges(q read.ChangeQuery, want error, text string) {
 	c.t.Helper()
 	if got, _, err := c.changes(q); !errors.Is(err, want) || !strings.Contains(err.Error(), text) {
 		c.t.Errorf("revisions %d..%d: got %q, %v\nwant the error %q with %q", q.First, q.Last, got, err, want, text)
@@ -55,11 +56,11 @@ func TestChangeSetAroundAGap(t *testing.T) {
 		c.expectChanges(3, 3, true, "k: v @2 -> ")
 		c.expectChanges(2, 2, false, "k:  -> v @2")
 		c.expectChanges(5, 5, false, "k: within @4 -> after @5")
-		c.expectNoChanges(contents.ChangeQuery{First: 4, Last: 4}, contents.ErrNoMoment, "nothing leads")
-		c.expectNoChanges(contents.ChangeQuery{First: 3, Last: 5}, contents.ErrNoMoment, "nothing leads")
-		c.expectNoChanges(contents.ChangeQuery{First: 5, Last: 6}, contents.ErrNoMoment, "to revision 5")
-		c.expectNoChanges(contents.ChangeQuery{First: 1, Last: 2}, contents.ErrNoMoment, "only after revision 1")
-		c.expectNoChanges(contents.ChangeQuery{First: 2, Last: 2, Groups: []wire.GroupID{g + 1}}, contents.ErrOtherTenant, "")
+		c.expectNoChanges(read.ChangeQuery{First: 4, Last: 4}, contents.ErrNoMoment, "nothing leads")
+		c.expectNoChanges(read.ChangeQuery{First: 3, Last: 5}, contents.ErrNoMoment, "nothing leads")
+		c.expectNoChanges(read.ChangeQuery{First: 5, Last: 6}, contents.ErrNoMoment, "to revision 5")
+		c.expectNoChanges(read.ChangeQuery{First: 1, Last: 2}, contents.ErrNoMoment, "only after revision 1")
+		c.expectNoChanges(read.ChangeQuery{First: 2, Last: 2, Groups: []wire.GroupID{g + 1}}, read.ErrOtherTenant, "")
 	})
 }
 
@@ -71,7 +72,7 @@ func TestChangeSetRefusesARecovery(t *testing.T) {
 		after := c.putAndShip(g, "after").revision
 
 		c.expectChanges(after, after, false, fmt.Sprint("k: before @2 -> after @", after))
-		for _, q := range []contents.ChangeQuery{{First: 2, Last: after}, {First: 3, Last: 3}, {First: after - 1, Last: after}} {
+		for _, q := range []read.ChangeQuery{{First: 2, Last: after}, {First: 3, Last: 3}, {First: after - 1, Last: after}} {
 			c.expectNoChanges(q, contents.ErrNoMoment, "has skipped revision")
 		}
 	})
@@ -154,7 +155,7 @@ func TestChangeSetDoubtsWhatFollowsDamage(t *testing.T) {
 		stored[20] ^= 1
 		check(t, os.WriteFile(changes[len(changes)-1], stored, 0o600))
 		c.expectChanges(3, 3, true, "k: v @2 -> ")
-		c.expectNoChanges(contents.ChangeQuery{First: 3, Last: 4}, contents.ErrDamaged, "")
+		c.expectNoChanges(read.ChangeQuery{First: 3, Last: 4}, contents.ErrDamaged, "")
 	})
 }
 
@@ -169,7 +170,7 @@ func TestChangeSetOfMoreThanOneRead(t *testing.T) {
 		}
 		c.apply(g, deleteAllKeys)
 		c.wait(2 * contents.ShipInterval)
-		if got, _, err := c.changes(contents.ChangeQuery{First: 7, Last: 7}); err != nil || !slices.Equal(got, want) {
+		if got, _, err := c.changes(read.ChangeQuery{First: 7, Last: 7}); err != nil || !slices.Equal(got, want) {
 			t.Errorf("got %.8q, %v", got, err)
 		}
 	})

@@ -12,6 +12,7 @@ import (
 	"flotilla/internal/host/steward"
 	"flotilla/internal/testutil/admintest"
 	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/read"
 )
 
 // deleteAndLose has the keyspace "a" apply a last command, and deletes it. The bucket then loses
@@ -42,13 +43,13 @@ func TestDeletedKeyspaceDoesNotComeBackOlder(t *testing.T) {
 		left := c.deleteAndLose(put("k", "new", 0), "packs/*")
 		expectLoss := func(when string) {
 			t.Helper()
-			if _, err := c.restored("a", contents.Moment{}); !errors.Is(err, contents.ErrEndsBeforeDeletion) {
+			if _, err := c.restored("a", contents.Moment{}); !errors.Is(err, read.ErrEndsBeforeDeletion) {
 				t.Errorf("%s, the restore gives %v", when, err)
 			}
 			for _, name := range []string{"", "a"} {
 				var faults error
-				check(t, c.reader().Verify(t.Context(), name, nil, func(v contents.Verdict) { faults = errors.Join(faults, v.Err) }))
-				if !errors.Is(faults, contents.ErrEndsBeforeDeletion) {
+				check(t, c.reader().Verify(t.Context(), name, nil, func(v read.Verdict) { faults = errors.Join(faults, v.Err) }))
+				if !errors.Is(faults, read.ErrEndsBeforeDeletion) {
 					t.Errorf("%s, the verification of %q gives %v", when, name, faults)
 				}
 			}
@@ -68,7 +69,7 @@ func TestDeletedKeyspaceDoesNotComeBackWithEarlierUsers(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		addUser := mvccwire.UserAdd.Message(mvccwire.AppendBytes(nil, 1, []byte("u")))
 		c.deleteAndLose(mvccwire.Request(mvccwire.OpAuth, addUser), "packs/*")
-		if _, err := c.restored("a", contents.Moment{}); !errors.Is(err, contents.ErrEndsBeforeDeletion) {
+		if _, err := c.restored("a", contents.Moment{}); !errors.Is(err, read.ErrEndsBeforeDeletion) {
 			t.Errorf("the restore gives %v", err)
 		}
 	})

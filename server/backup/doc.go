@@ -33,6 +33,7 @@
 //	internal/records   the format: the keys, and the encoding of each object
 //	bucket             directories and S3
 //	internal/contents  listing and reading what a location contains
+//	internal/read      restores, verifications, key histories and purges, which no node runs
 //	internal/local     what the jobs of one node share
 //	internal/progress  how far each group has been uploaded
 //	internal/timeline  forks, the heartbeat, recoveries and lost writes

@@ -20,6 +20,7 @@ import (
 	"flotilla/server/backup/internal/contents"
 	"flotilla/server/backup/internal/local"
 	"flotilla/server/backup/internal/progress"
+	"flotilla/server/backup/internal/read"
 	"flotilla/server/backup/internal/records"
 	"flotilla/server/backup/internal/ship"
 )
@@ -225,7 +226,7 @@ func TestSortingHidesNoWrongClock(t *testing.T) {
 				f.wait(time.Hour)
 				expectRefusal := func(when string) {
 					got, err := f.restored("a", contents.Moment{Time: f.time(360)})
-					if !errors.Is(err, contents.ErrClock) {
+					if !errors.Is(err, read.ErrClock) {
 						t.Errorf("%s: revision %d, %v; it was %d", when, got.revision, err, f.revisionAt(writes, 360))
 					}
 				}
@@ -272,7 +273,7 @@ func TestBaseHidesNoFallAtTheStartOfAnObject(t *testing.T) {
 						return
 					}
 					got, err := f.restored("a", contents.Moment{Time: f.time(360)})
-					if !errors.Is(err, contents.ErrClock) {
+					if !errors.Is(err, read.ErrClock) {
 						t.Errorf("revision %d, %v; it was %d", got.revision, err, f.revisionAt(writes, 360))
 					}
 					histories, err := historiesNamed(t.Context(), f.reader(), "a")
@@ -309,7 +310,7 @@ func (f *forged) expectMoments(writes []timedWrite, refused, restored []int) {
 	for _, at := range refused {
 		choice := fmt.Sprintf("--revision %d", f.revisionAt(writes, at))
 		got, err := f.restored("a", contents.Moment{Time: f.time(at)})
-		if !errors.Is(err, contents.ErrClock) ||
+		if !errors.Is(err, read.ErrClock) ||
 			!strings.Contains(err.Error(), choice) ||
 			!strings.Contains(err.Error(), "clock") {
 			f.t.Errorf("second %d: revision %d, %v; want a refusal that offers %s", at, got.revision, err, choice)
@@ -325,7 +326,7 @@ func (f *forged) expectMoments(writes []timedWrite, refused, restored []int) {
 
 	for _, w := range writes {
 		got, err := f.restored("a", contents.Moment{Time: f.time(w.at)})
-		if len(refused) > 0 && !errors.Is(err, contents.ErrClock) && got.revision != f.revisionAt(writes, w.at) {
+		if len(refused) > 0 && !errors.Is(err, read.ErrClock) && got.revision != f.revisionAt(writes, w.at) {
 			f.t.Errorf("second %d: revision %d, %v; want %d or a refusal",
 				w.at, got.revision, err, f.revisionAt(writes, w.at))
 		}
@@ -340,7 +341,7 @@ func (f *forged) expectMoments(writes []timedWrite, refused, restored []int) {
 }
 
 func (f *forged) expectVerified(outOfOrder bool) {
-	check(f.t, f.reader().Verify(f.t.Context(), "a", nil, func(v contents.Verdict) {
+	check(f.t, f.reader().Verify(f.t.Context(), "a", nil, func(v read.Verdict) {
 		if v.Err != nil || strings.Contains(v.Clock, "clock") != outOfOrder {
 			f.t.Errorf("verify says %q, %v", v.Clock, v.Err)
 		}
@@ -385,7 +386,7 @@ func TestSuccessorThatIsDatedInTheFutureHidesNothing(t *testing.T) {
 		e.Group, e.First, e.Last = e.Group+1, f.time(3600).UnixMilli(), f.time(3600).UnixMilli()
 		f.copyPiece(f.base, e)
 		f.wait(time.Minute)
-		if got, err := f.restored("a", contents.Moment{Time: f.time(30)}); !errors.Is(err, contents.ErrClock) {
+		if got, err := f.restored("a", contents.Moment{Time: f.time(30)}); !errors.Is(err, read.ErrClock) {
 			t.Errorf("revision %d of the earlier keyspace, %v", got.revision, err)
 		}
 	})

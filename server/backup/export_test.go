@@ -2,6 +2,7 @@ package backup
 
 import (
 	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/read"
 	"flotilla/server/backup/internal/ship"
 )
 
@@ -12,10 +13,10 @@ func Jobs(s *Shipper) *ship.Shipper { return &s.jobs }
 
 func (r *Reader) Stored() *contents.Reader { return r.stored }
 
-func (r *Reader) Replayer() *contents.Replayer { return r.replayer }
+func (r *Reader) Replayer() *read.Replayer { return r.replayer }
 
-func (r *Reader) ClusterRestore() *contents.ClusterRestore {
-	return contents.NewClusterRestore(r.replayer, r.isThorough)
+func (r *Reader) ClusterRestore() *read.ClusterRestore {
+	return read.NewClusterRestore(r.replayer, r.isThorough)
 }
 
-func (s *State) Replayed() *contents.State { return s.replayed }
+func (s *State) Replayed() *read.State { return s.replayed }

@@ -25,6 +25,7 @@ import (
 	"flotilla/server/backup"
 	"flotilla/server/backup/internal/contents"
 	"flotilla/server/backup/internal/progress"
+	"flotilla/server/backup/internal/read"
 	"flotilla/server/backup/internal/records"
 	"flotilla/server/backup/internal/ship"
 	"flotilla/server/backup/internal/timeline"
@@ -335,7 +336,7 @@ func (c *cluster) expect(name string, m contents.Moment, want recordedState) {
 // verify verifies the backup, and returns how many bases were compared, and what is not intact.
 func (c *cluster) verify() (compared int, faults error) {
 	c.t.Helper()
-	check(c.t, c.reader().Verify(c.t.Context(), "", nil, func(v contents.Verdict) {
+	check(c.t, c.reader().Verify(c.t.Context(), "", nil, func(v read.Verdict) {
 		faults, compared = errors.Join(faults, v.Err), compared+v.Compared
 	}))
 	return compared, faults

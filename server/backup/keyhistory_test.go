@@ -18,10 +18,11 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/format/mvccwire"
 	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/read"
 )
 
 // keyHistory answers q for keyspace "a". Unless q has groups, all may be read.
-func (c *cluster) keyHistory(q contents.KeyQuery) (*contents.KeyHistory, error) {
+func (c *cluster) keyHistory(q read.KeyQuery) (*read.KeyHistory, error) {
 	r := c.reader()
 	q.Name = "a"
 	if q.Keys.Key == nil {
@@ -34,7 +35,7 @@ func (c *cluster) keyHistory(q contents.KeyQuery) (*contents.KeyHistory, error) 
 }
 
 // summary returns the answer to q without its entries.
-func (c *cluster) summary(q contents.KeyQuery) *contents.KeyHistory {
+func (c *cluster) summary(q read.KeyQuery) *read.KeyHistory {
 	c.t.Helper()
 	h, err := c.keyHistory(q)
 	check(c.t, err)
@@ -43,7 +44,7 @@ func (c *cluster) summary(q contents.KeyQuery) *contents.KeyHistory {
 }
 
 // history returns the entries that q selects, a line each, and their times.
-func (c *cluster) history(q contents.KeyQuery) (lines []string, times []time.Time, _ error) {
+func (c *cluster) history(q read.KeyQuery) (lines []string, times []time.Time, _ error) {
 	h, err := c.keyHistory(q)
 	if err != nil {
 		return nil, nil, err
@@ -60,7 +61,7 @@ func (c *cluster) history(q contents.KeyQuery) (lines []string, times []time.Tim
 	return lines, times, nil
 }
 
-func (c *cluster) expectHistory(q contents.KeyQuery, want ...string) {
+func (c *cluster) expectHistory(q read.KeyQuery, want ...string) {
 	c.t.Helper()
 	if got, _, err := c.history(q); err != nil || !slices.Equal(got, want) {
 		c.t.Errorf("got %q, %v\nwant %q", got, err, want)
@@ -120,7 +121,7 @@ func (l *ledger) transact() {
 }
 
 // mark records a marker, and the keys that follow it, once the backup has the new base.
-func (l *ledger) mark(kind contents.EntryKind) {
+func (l *ledger) mark(kind read.EntryKind) {
 	l.wait(2 * contents.ShipInterval)
 	lines := []string{string(kind)}
 	for _, key := range slices.Sorted(maps.Keys(l.keys)) {
@@ -153,7 +154,7 @@ func (l *ledger) check(steps []ledgerStep) {
 	for range 6 {
 		from, prefix := l.random.IntN(len(steps)), []string{"", "0/", "1/", "2/"}[l.random.IntN(4)]
 		to := from + l.random.IntN(len(steps)-from)
-		q := contents.KeyQuery{Keys: mvccwire.PrefixRange([]byte(prefix)), Since: steps[from].time, Until: steps[to].time}
+		q := read.KeyQuery{Keys: mvccwire.PrefixRange([]byte(prefix)), Since: steps[from].time, Until: steps[to].time}
 		isSelected := func(line string) bool {
 			_, key, hasKey := strings.Cut(line, " ")
 			return !hasKey || strings.HasPrefix(key, prefix)
@@ -168,7 +169,7 @@ func (l *ledger) check(steps []ledgerStep) {
 	}
 
 	// The whole history begins with a marker, and each line has the time of its step.
-	lines, times, err := l.history(contents.KeyQuery{Since: time.Unix(1, 0)})
+	lines, times, err := l.history(read.KeyQuery{Since: time.Unix(1, 0)})
 	check(l.t, err)
 	var after time.Time
 	for _, step := range steps {
@@ -203,7 +204,7 @@ func TestKeyHistoryAgreesWithTheWriters(t *testing.T) {
 	for seed := range uint64(2) {
 		simulateRunning(t, 3, func(t *testing.T, c *cluster) {
 			l := &ledger{cluster: c, random: rand.New(rand.NewPCG(seed, 117)), group: c.createBackedUp("a"), keys: map[string]string{}}
-			l.mark(contents.EntryBegin)
+			l.mark(read.EntryBegin)
 			l.work(12)
 
 			// Restore the keys as they were some transactions ago.
@@ -216,13 +217,13 @@ func TestKeyHistoryAgreesWithTheWriters(t *testing.T) {
 			restored, err := c.nodes[1].Host.Admin().RestoreKeyspace(t.Context(), "a", &state, flotilla.RestoreOptions{State: true, Replace: true})
 			check(t, err)
 			l.group, l.keys = restored.Group, maps.Clone(earlier.keys)
-			l.mark(contents.EntryRestore)
+			l.mark(read.EntryRestore)
 			l.work(8)
 			l.checkChanges()
 
 			former, beforeMove := c.source.URL, len(l.steps)
 			c.moveBackup()
-			l.mark(contents.EntryBegin)
+			l.mark(read.EntryBegin)
 			l.work(6)
 			l.check(l.steps[beforeMove:])
 			c.source.URL = former

@@ -15,9 +15,10 @@ import (
 	"flotilla/internal/format/mvccwire"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/read"
 )
 
-func (c *cluster) expectNoHistory(q contents.KeyQuery, want error, text string) {
+func (c *cluster) expectNoHistory(q read.KeyQuery, want error, text string) {
 	c.t.Helper()
 	if got, _, err := c.history(q); !errors.Is(err, want) || !strings.Contains(err.Error(), text) {
 		c.t.Errorf("got %q, %v\nwant the error %q with %q", got, err, want, text)
@@ -25,7 +26,7 @@ func (c *cluster) expectNoHistory(q contents.KeyQuery, want error, text string) 
 }
 
 // expectIncomplete checks the entries of a history, and the reason why it lacks others.
-func (c *cluster) expectIncomplete(q contents.KeyQuery, reason string, want ...string) {
+func (c *cluster) expectIncomplete(q read.KeyQuery, reason string, want ...string) {
 	c.t.Helper()
 	c.expectHistory(q, want...)
 	if h := c.summary(q); h.Missing == nil || !strings.Contains(h.Missing.Error(), reason) {
@@ -44,9 +45,9 @@ func TestKeyHistoryMarksAGap(t *testing.T) {
 		c.configure(catalog.Backup{})
 		c.putAndShip(g, "after")
 
-		c.expectIncomplete(contents.KeyQuery{Since: began}, "has a gap", "put k=before @2", "gap", "state k=within @3", "put k=after @4")
-		c.expectIncomplete(contents.KeyQuery{Since: within}, "has a gap", "gap", "state k=within @3", "put k=after @4")
-		c.expectIncomplete(contents.KeyQuery{Since: began, Until: within}, "has a gap", "put k=before @2")
+		c.expectIncomplete(read.KeyQuery{Since: began}, "has a gap", "put k=before @2", "gap", "state k=within @3", "put k=after @4")
+		c.expectIncomplete(read.KeyQuery{Since: within}, "has a gap", "gap", "state k=within @3", "put k=after @4")
+		c.expectIncomplete(read.KeyQuery{Since: began, Until: within}, "has a gap", "put k=before @2")
 	})
 }
 
@@ -60,8 +61,8 @@ func TestKeyHistoryKeepsAnIdleChainOfAReplacedKeyspace(t *testing.T) {
 		c.replace(c.nodes[1], "a", g)
 		c.wait(2 * contents.ShipInterval)
 
-		c.expectHistory(contents.KeyQuery{Since: time.Unix(1, 0)}, "begin", "gap", "state k=within @2", "restore", "state k=within @2")
-		c.expectIncomplete(contents.KeyQuery{Since: within}, "has a gap", "gap", "state k=within @2", "restore", "state k=within @2")
+		c.expectHistory(read.KeyQuery{Since: time.Unix(1, 0)}, "begin", "gap", "state k=within @2", "restore", "state k=within @2")
+		c.expectIncomplete(read.KeyQuery{Since: within}, "has a gap", "gap", "state k=within @2", "restore", "state k=within @2")
 	})
 }
 
@@ -75,10 +76,10 @@ func TestKeyHistoryOfAReplacedKeyspaceLacksNothing(t *testing.T) {
 		c.replace(c.nodes[1], "a", g)
 		c.wait(2 * contents.ShipInterval)
 
-		if h := c.summary(contents.KeyQuery{Since: time.Unix(1, 0)}); h.Missing != nil {
+		if h := c.summary(read.KeyQuery{Since: time.Unix(1, 0)}); h.Missing != nil {
 			t.Errorf("the whole history lacks something: %v", h.Missing)
 		}
-		if h := c.summary(contents.KeyQuery{Since: time.Unix(1, 0), Until: idle}); h.Missing != nil || !h.Complete.Equal(idle) {
+		if h := c.summary(read.KeyQuery{Since: time.Unix(1, 0), Until: idle}); h.Missing != nil || !h.Complete.Equal(idle) {
 			t.Errorf("the history until %v is complete up to %v: %v", idle, h.Complete, h.Missing)
 		}
 	})
@@ -91,7 +92,7 @@ func TestKeyHistoryMarksARecovery(t *testing.T) {
 		check(t, c.write(c.nodes[1], g, put("k", "before", 0)))
 		check(t, c.write(c.nodes[1], g, mvccwire.Recover(1000, time.Now().UnixMilli())))
 		after := c.putAndShip(g, "after")
-		c.expectIncomplete(contents.KeyQuery{Since: began}, "recovered",
+		c.expectIncomplete(read.KeyQuery{Since: began}, "recovered",
 			"put k=before @2", "recovery", "state k=before @2", fmt.Sprint("put k=after @", after.revision))
 	})
 }
@@ -118,7 +119,7 @@ func TestATimeBeforeARecoveryIsInDoubt(t *testing.T) {
 		for at, want := range map[time.Time]bool{early: false, outage: true, after: false} {
 			s, err := c.reader().Restore(t.Context(), "a", contents.Moment{Time: at})
 			check(t, err)
-			h, err := c.reader().KeyHistory(t.Context(), contents.KeyQuery{
+			h, err := c.reader().KeyHistory(t.Context(), read.KeyQuery{
 				Name: "a", Groups: []wire.GroupID{s.Group}, Keys: mvccwire.PrefixRange(nil), Since: early, Until: at,
 			})
 			check(t, err)
@@ -143,20 +144,20 @@ func TestKeyHistoryRefusesAnotherTenantsTime(t *testing.T) {
 		c.putAndShip(second, "second")
 
 		own := []wire.GroupID{second}
-		c.expectNoHistory(contents.KeyQuery{Groups: own, Since: began}, contents.ErrOtherTenant, "begins after that")
-		c.expectNoHistory(contents.KeyQuery{Groups: own, Since: time.Unix(1, 0)}, contents.ErrOtherTenant, "begins after that")
-		c.expectHistory(contents.KeyQuery{Groups: own, Since: free}, "begin", "put k=second @2")
+		c.expectNoHistory(read.KeyQuery{Groups: own, Since: began}, read.ErrOtherTenant, "begins after that")
+		c.expectNoHistory(read.KeyQuery{Groups: own, Since: time.Unix(1, 0)}, read.ErrOtherTenant, "begins after that")
+		c.expectHistory(read.KeyQuery{Groups: own, Since: free}, "begin", "put k=second @2")
 
 		_, err := c.reader().Purge(t.Context(), []wire.GroupID{first})
 		check(t, err)
-		c.expectNoHistory(contents.KeyQuery{Groups: own, Since: began}, contents.ErrNoMoment, "purged")
+		c.expectNoHistory(read.KeyQuery{Groups: own, Since: began}, contents.ErrNoMoment, "purged")
 	})
 }
 
 func TestKeyHistoryListsNothingOfADamagedOrLostObject(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		c.threeRuns(catalog.Backup{})
-		all := contents.KeyQuery{Since: time.Unix(1, 0)}
+		all := read.KeyQuery{Since: time.Unix(1, 0)}
 		changes := c.files("keyspaces/a/*/changes-*")
 		stored, err := os.ReadFile(changes[2])
 		check(t, err)
@@ -183,7 +184,7 @@ func TestKeyHistoryOfLargeRevisions(t *testing.T) {
 		c.apply(g, mvccwire.Request(mvccwire.OpDeleteRange, mvccwire.AppendBytes(mvccwire.AppendBytes(nil, 1, []byte{0}), 2, []byte{0})))
 		c.wait(2 * contents.ShipInterval)
 
-		lines, _, err := c.history(contents.KeyQuery{Since: began})
+		lines, _, err := c.history(read.KeyQuery{Since: began})
 		check(t, err)
 		var got, want []string
 		for i := range 2 * keys {

@@ -11,7 +11,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/read"
 )
 
 func TestSnapshotRaisesTheMachineVersionOfAnOlderCatalog(t *testing.T) {
@@ -63,7 +63,7 @@ func TestRestoreRefusesALaterSnapshotOfANewerMachineVersion(t *testing.T) {
 		c.saveAgain()
 		c.remove(planned...)
 		_, err = p.OpenSnapshot(ctx, p.Snapshots[1])
-		if !errors.Is(err, contents.ErrUpgradedMeanwhile) {
+		if !errors.Is(err, read.ErrUpgradedMeanwhile) {
 			t.Errorf("under a catalog with %+v, a state of version 2 gives %v", p.Catalog.Machine(), err)
 		}
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/read"
 )
 
 func TestATimeWithinTheMillisecondOfAWriteIsRefused(t *testing.T) {
@@ -15,7 +16,7 @@ func TestATimeWithinTheMillisecondOfAWriteIsRefused(t *testing.T) {
 		c.apply(g, put("k", "within", 0))
 		c.putAndShip(g, "after")
 		since := time.Unix(1, 0)
-		_, times, err := c.history(contents.KeyQuery{Since: since})
+		_, times, err := c.history(read.KeyQuery{Since: since})
 		check(t, err)
 		began, written := times[0], times[2]
 		const half = 500 * time.Microsecond
@@ -25,24 +26,24 @@ func TestATimeWithinTheMillisecondOfAWriteIsRefused(t *testing.T) {
 			s, err := c.reader().Restore(t.Context(), "a", contents.Moment{Time: at})
 			check(t, err)
 			check(t, s.Close())
-			if h := c.summary(contents.KeyQuery{Since: since, Until: at}); s.Revision != want || h.Revision != want {
+			if h := c.summary(read.KeyQuery{Since: since, Until: at}); s.Revision != want || h.Revision != want {
 				t.Errorf("at %v: restored revision %d, and listed up to %d, want %d", at, s.Revision, h.Revision, want)
 			}
 		}
 
 		expectRefusal := func(err error, before, after int64) {
 			t.Helper()
-			if e, ok := errors.AsType[*contents.MillisecondError](err); !ok || e.Before != before || e.After != after {
+			if e, ok := errors.AsType[*read.MillisecondError](err); !ok || e.Before != before || e.After != after {
 				t.Errorf("got %v, want a refusal with the revisions %d and %d", err, before, after)
 			}
 		}
 		_, err = c.reader().Restore(t.Context(), "a", contents.Moment{Time: written.Add(half)})
 		expectRefusal(err, 2, 3)
-		_, err = c.keyHistory(contents.KeyQuery{Since: since, Until: written.Add(half)})
+		_, err = c.keyHistory(read.KeyQuery{Since: since, Until: written.Add(half)})
 		expectRefusal(err, 2, 3)
 		_, err = c.reader().Restore(t.Context(), "a", contents.Moment{Time: began.Add(half)})
 		expectRefusal(err, 0, 1)
-		if h := c.summary(contents.KeyQuery{Since: written.Add(half)}); h.Changes != 2 || h.AtSince != 1 {
+		if h := c.summary(read.KeyQuery{Since: written.Add(half)}); h.Changes != 2 || h.AtSince != 1 {
 			t.Errorf("since that time: %d changes, of which %d share its millisecond", h.Changes, h.AtSince)
 		}
 	})

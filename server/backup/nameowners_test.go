@@ -17,6 +17,7 @@ import (
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
 	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/read"
 	"flotilla/server/backup/internal/timeline"
 	"flotilla/server/keyspaces"
 )
@@ -79,7 +80,7 @@ func TestNameBelongsToTheGroupThatHasGotItLast(t *testing.T) {
 			c.expect("a", contents.Moment{Time: early.time}, early)
 			_, err := c.reader().Terms(ctx, "a", successor)
 			check(t, err)
-			check(t, c.reader().VerifyLatest(ctx, "a", nil, func(v contents.Verdict) {
+			check(t, c.reader().VerifyLatest(ctx, "a", nil, func(v read.Verdict) {
 				if v.Err != nil || v.Group != successor {
 					t.Errorf("the latest state is group %d, want %d: %v", v.Group, successor, v.Err)
 				}
@@ -172,10 +173,10 @@ func TestReplacedKeyspaceIsNoPartOfTheLatestState(t *testing.T) {
 			t.Fatalf("the name has %d histories", len(a.Histories))
 		}
 		a.Histories = a.Histories[:1]
-		if got := (&contents.Verification{Latest: true}).HistoriesToVerify(a, "a"); len(got) > 0 {
+		if got := (&read.Verification{Latest: true}).HistoriesToVerify(a, "a"); len(got) > 0 {
 			t.Error("the replaced keyspace is verified as a part of the latest state")
 		}
-		if got := (&contents.Verification{Latest: true, Name: "a"}).HistoriesToVerify(a, "a"); len(got) != 1 {
+		if got := (&read.Verification{Latest: true, Name: "a"}).HistoriesToVerify(a, "a"); len(got) != 1 {
 			t.Error("the replaced keyspace is not verified although it is asked for by name")
 		}
 	})

@@ -12,6 +12,7 @@ import (
 	"flotilla/internal/testutil/admintest"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/read"
 	"flotilla/server/backup/internal/ship"
 )
 
@@ -120,10 +121,10 @@ func (c *cluster) expectPolicyLost(g wire.GroupID, at time.Time, lost bool) {
 	}
 	for _, name := range []string{"", "a"} {
 		var faults error
-		check(c.t, c.reader().Verify(ctx, name, nil, func(v contents.Verdict) { faults = errors.Join(faults, v.Err) }))
+		check(c.t, c.reader().Verify(ctx, name, nil, func(v read.Verdict) { faults = errors.Join(faults, v.Err) }))
 		if (faults != nil) != lost {
 			c.t.Errorf("the verification of %q finds %v", name, faults)
 		}
 	}
-	check(c.t, c.reader().VerifyLatest(ctx, "", nil, func(v contents.Verdict) { check(c.t, v.Err) }))
+	check(c.t, c.reader().VerifyLatest(ctx, "", nil, func(v read.Verdict) { check(c.t, v.Err) }))
 }

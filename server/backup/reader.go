@@ -7,6 +7,7 @@ import (
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/read"
 )
 
 // Source says which backup to read.
@@ -34,7 +35,7 @@ type Source struct {
 type Reader struct {
 	// stored lists and downloads the objects, and replayer rebuilds keyspaces from them.
 	stored   *contents.Reader
-	replayer *contents.Replayer
+	replayer *read.Replayer
 	// isThorough is set by SetThorough.
 	isThorough bool
 }
@@ -51,7 +52,7 @@ func Open(ctx context.Context, s Source) (*Reader, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Reader{stored: stored, replayer: contents.NewReplayer(stored, s.TempDir, s.ExactTimes)}, nil
+	return &Reader{stored: stored, replayer: read.NewReplayer(stored, s.TempDir, s.ExactTimes)}, nil
 }
 
 // Timelines returns the timelines of all clusters that have a backup at a location, oldest first.
@@ -123,7 +124,7 @@ func (r *Reader) Restore(ctx context.Context, name string, m Moment) (*State, er
 // name. With 0 it takes any. A keyspace that was set aside may have continued beside a later one of
 // its name, and then no moment alone selects its last state.
 func (r *Reader) RestoreNamesake(ctx context.Context, name string, group wire.GroupID, m Moment) (*State, error) {
-	s, err := contents.Restore(ctx, r.replayer, name, group, m)
+	s, err := read.Restore(ctx, r.replayer, name, group, m)
 	if err != nil {
 		return nil, err
 	}
@@ -140,7 +141,7 @@ func (r *Reader) RestoreNamesake(ctx context.Context, name string, group wire.Gr
 //   - If the keyspace lost its name below upgrade level 9, and another group took the name since,
 //     the result admits only the clients that both groups admit.
 func (r *Reader) Terms(ctx context.Context, name string, id wire.GroupID) (Terms, error) {
-	return contents.FindTerms(ctx, r.stored, name, id)
+	return read.FindTerms(ctx, r.stored, name, id)
 }
 
 // RevisionBump returns the RestoreOptions.Bump for restoring a saved state as the keyspace with the
@@ -176,7 +177,7 @@ func (r *Reader) Verify(
 	live map[wire.GroupID]flotilla.StateHash,
 	report func(Verdict),
 ) error {
-	return contents.NewVerification(r.replayer, name, live, report).Run(ctx)
+	return read.NewVerification(r.replayer, name, live, report).Run(ctx)
 }
 
 // VerifyLatest is like Verify, but checks only what a recovery of the latest state reads: the
@@ -188,7 +189,7 @@ func (r *Reader) VerifyLatest(
 	live map[wire.GroupID]flotilla.StateHash,
 	report func(Verdict),
 ) error {
-	verification := contents.NewVerification(r.replayer, name, live, report)
+	verification := read.NewVerification(r.replayer, name, live, report)
 	verification.Latest = true
 	return verification.Run(ctx)
 }
@@ -199,7 +200,7 @@ func (r *Reader) VerifyLatest(
 // everything else and returns an error that names the pack. A versioned bucket keeps what Purge
 // deletes, until its noncurrent versions expire.
 func (r *Reader) Purge(ctx context.Context, ids []wire.GroupID) (Purged, error) {
-	return contents.NewPurger(r.stored, ids).Purge(ctx)
+	return read.NewPurger(r.stored, ids).Purge(ctx)
 }
 
-func (r *Reader) lister() *contents.Lister { return contents.NewLister(r.stored) }
+func (r *Reader) lister() *read.Lister { return read.NewLister(r.stored) }

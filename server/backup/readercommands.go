@@ -10,7 +10,7 @@ import (
 	"flotilla/internal/admin/revisions"
 	"flotilla/internal/admin/saved"
 	"flotilla/raft/wire"
-	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/read"
 )
 
 // This file holds the methods of Reader that serve flotilla's commands.
@@ -57,13 +57,13 @@ func (r *Reader) GroupKey(ctx context.Context, id wire.GroupID) (fileKey []byte,
 // Saved returns the cluster as it was at a time, group by group. The zero time stands for the
 // latest state. Closing the result closes r. It is for `flotilla cluster restore`.
 func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error) {
-	return contents.NewClusterRestore(r.replayer, r.isThorough).Saved(ctx, at)
+	return read.NewClusterRestore(r.replayer, r.isThorough).Saved(ctx, at)
 }
 
 // CheckCopies predicts, for each of the copies of keyspaces, the error that RestoreCopies would
 // return, or nil. It is for `flotilla cluster recover`.
 func (r *Reader) CheckCopies(ctx context.Context, copies []ops.BackupCopy) ([]error, error) {
-	return contents.NewCopyRestore(r.replayer, copies).Check(ctx, r.isThorough)
+	return read.NewCopyRestore(r.replayer, copies).Check(ctx, r.isThorough)
 }
 
 // RestoreCopies rebuilds the copies of many keyspaces concurrently. It passes each state to use,
@@ -75,7 +75,7 @@ func (r *Reader) RestoreCopies(
 	copies []ops.BackupCopy,
 	use func(i int, s *State, bump int64) error,
 ) []error {
-	return contents.NewCopyRestore(r.replayer, copies).Run(ctx, func(i int, s *contents.State, bump int64) error {
+	return read.NewCopyRestore(r.replayer, copies).Run(ctx, func(i int, s *read.State, bump int64) error {
 		return use(i, newState(s), bump)
 	})
 }
@@ -83,18 +83,18 @@ func (r *Reader) RestoreCopies(
 // KeyHistory lists the changes of some keys between two times. It is exported for flotilla's own
 // packages.
 func (r *Reader) KeyHistory(ctx context.Context, q KeyQuery) (*KeyHistory, error) {
-	return contents.ReadKeyHistory(ctx, r.replayer, q)
+	return read.ReadKeyHistory(ctx, r.replayer, q)
 }
 
 // ChangeSet reads what a range of revisions changed. It is exported for flotilla's own packages.
 func (r *Reader) ChangeSet(ctx context.Context, q ChangeQuery) (*ChangeSet, error) {
-	return contents.ReadChangeSet(ctx, r.replayer, q)
+	return read.ReadChangeSet(ctx, r.replayer, q)
 }
 
 // FindLaterWrites marks the deletions in set whose keys were written again later. It may be called
 // once for a set. It is exported for flotilla's own packages.
 func (r *Reader) FindLaterWrites(ctx context.Context, set *ChangeSet) error {
-	return contents.FindLaterWrites(ctx, r.replayer, set)
+	return read.FindLaterWrites(ctx, r.replayer, set)
 }
 
 // Namesakes is like Groups, but also returns the tenant of each keyspace. It is exported for
@@ -105,7 +105,7 @@ func (r *Reader) Namesakes(ctx context.Context, name string) ([]Namesake, error)
 
 // TakenOver returns the keyspaces whose tenant later came back from another site. all are the
 // keyspaces of one name, in order. It is exported for flotilla's own packages.
-func TakenOver(all []Namesake) []wire.GroupID { return contents.TakenOver(all) }
+func TakenOver(all []Namesake) []wire.GroupID { return read.TakenOver(all) }
 
 // Origins says whose data each keyspace in the backup contains. It is exported for flotilla's own
 // packages.
@@ -122,41 +122,41 @@ func (r *Reader) PastKeyspaces(ctx context.Context) ([]PastKeyspace, error) {
 // KeepsVersions reports whether the bucket may still store objects that were deleted. It is
 // exported for flotilla's own packages.
 func (r *Reader) KeepsVersions(ctx context.Context) (bool, error) {
-	return contents.KeepsVersions(ctx, r.stored)
+	return read.KeepsVersions(ctx, r.stored)
 }
 
 // OldVersions looks for noncurrent versions with data of the keyspaces that q selects. An error
 // means that there may be some. It is exported for flotilla's own packages.
 func (r *Reader) OldVersions(ctx context.Context, q VersionQuery) (OldVersions, error) {
-	return contents.FindOldVersions(ctx, r.stored, q)
+	return read.FindOldVersions(ctx, r.stored, q)
 }
 
 // These types belong to the methods above. They are exported for flotilla's own packages.
 type (
-	ChangeQuery      = contents.ChangeQuery
-	ChangeSet        = contents.ChangeSet
-	KeyChange        = contents.KeyChange
-	KeyQuery         = contents.KeyQuery
-	KeyHistory       = contents.KeyHistory
-	Entry            = contents.Entry
-	Namesake         = contents.Namesake
-	PastKeyspace     = contents.PastKeyspace
-	VersionQuery     = contents.VersionQuery
-	OldVersions      = contents.OldVersions
-	MillisecondError = contents.MillisecondError
+	ChangeQuery      = read.ChangeQuery
+	ChangeSet        = read.ChangeSet
+	KeyChange        = read.KeyChange
+	KeyQuery         = read.KeyQuery
+	KeyHistory       = read.KeyHistory
+	Entry            = read.Entry
+	Namesake         = read.Namesake
+	PastKeyspace     = read.PastKeyspace
+	VersionQuery     = read.VersionQuery
+	OldVersions      = read.OldVersions
+	MillisecondError = read.MillisecondError
 )
 
 // EntryKind says what an Entry stands for.
-type EntryKind = contents.EntryKind
+type EntryKind = read.EntryKind
 
 // These are the kinds of entries in a KeyHistory.
 const (
-	EntryPut      = contents.EntryPut
-	EntryDelete   = contents.EntryDelete
-	EntryState    = contents.EntryState
-	EntryBegin    = contents.EntryBegin
-	EntryRestore  = contents.EntryRestore
-	EntryTakeover = contents.EntryTakeover
-	EntryGap      = contents.EntryGap
-	EntryRecovery = contents.EntryRecovery
+	EntryPut      = read.EntryPut
+	EntryDelete   = read.EntryDelete
+	EntryState    = read.EntryState
+	EntryBegin    = read.EntryBegin
+	EntryRestore  = read.EntryRestore
+	EntryTakeover = read.EntryTakeover
+	EntryGap      = read.EntryGap
+	EntryRecovery = read.EntryRecovery
 )

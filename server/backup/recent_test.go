@@ -15,6 +15,7 @@ import (
 	"flotilla/internal/testutil/s3test"
 	"flotilla/server/backup/internal/contents"
 	"flotilla/server/backup/internal/local"
+	"flotilla/server/backup/internal/read"
 	"flotilla/server/backup/internal/records"
 	"flotilla/server/backup/internal/ship"
 )
@@ -77,7 +78,7 @@ func TestInventoryHidesNoWrongClock(t *testing.T) {
 				f.storeBase(f.target, revision, f.time(last.at+last.off))
 
 				got, err := f.restored("a", contents.Moment{Time: f.time(tc.at)})
-				if !errors.Is(err, contents.ErrClock) {
+				if !errors.Is(err, read.ErrClock) {
 					t.Errorf("the keyspace is restored to revision %d, %v", got.revision, err)
 				}
 				all, err := f.reader().Saved(t.Context(), f.time(tc.at))

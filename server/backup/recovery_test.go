@@ -27,6 +27,7 @@ import (
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/contents"
 	"flotilla/server/backup/internal/local"
+	"flotilla/server/backup/internal/read"
 	"flotilla/server/backup/internal/records"
 	"flotilla/server/backup/internal/ship"
 )
@@ -187,7 +188,7 @@ func (x *lostCluster) expectMentions(what any, parts ...string) {
 }
 
 func (x *lostCluster) latestFaults(r *backup.Reader) (faults error) {
-	check(x.t, r.VerifyLatest(x.t.Context(), "", nil, func(v contents.Verdict) { faults = errors.Join(faults, v.Err) }))
+	check(x.t, r.VerifyLatest(x.t.Context(), "", nil, func(v read.Verdict) { faults = errors.Join(faults, v.Err) }))
 	return faults
 }
 
@@ -314,7 +315,7 @@ func (x *lostCluster) verifyReportsMissingObjects() {
 }
 
 func (x *lostCluster) tooLittleSpaceIsRefused() {
-	r, free := x.reader(), int64(contents.ScratchReserve+100)
+	r, free := x.reader(), int64(read.ScratchReserve+100)
 	r.Replayer().Scratch.FreeSpace = func(string) (int64, error) { return free, nil }
 	_, err := r.Restore(x.t.Context(), "a", contents.Moment{})
 	x.expectMentions(err, "keyspace a needs 49 MiB")
@@ -326,14 +327,14 @@ func (x *lostCluster) tooLittleSpaceIsRefused() {
 		files[dir] = true
 		return 1 << 40, nil
 	}
-	check(x.t, r.Verify(x.t.Context(), "a", nil, func(v contents.Verdict) { check(x.t, v.Err) }))
+	check(x.t, r.Verify(x.t.Context(), "a", nil, func(v read.Verdict) { check(x.t, v.Err) }))
 	delete(files, "")
 	if len(files) < 4 { // the scratch space, its probe, and a store for each base
 		x.t.Errorf("verify lets one file grow through all bases: %v", files)
 	}
 
 	r.Replayer().Scratch.Dir = filepath.Join(x.Dir, "absent")
-	err = r.Verify(x.t.Context(), "", nil, func(v contents.Verdict) { x.t.Errorf("%+v", v) })
+	err = r.Verify(x.t.Context(), "", nil, func(v read.Verdict) { x.t.Errorf("%+v", v) })
 	if !errors.Is(err, contents.ErrScratch) {
 		x.t.Errorf("without scratch space: %v", err)
 	}
@@ -441,7 +442,7 @@ func (x *lostCluster) lossShowsWithoutAnAudit() {
 	r, bases := x.reader(), x.pieces("a", records.KindBase)
 	lose := func(p contents.Piece) {
 		_, err := r.Stored().ReadPacks(x.t.Context())
-		check(x.t, errors.Join(err, contents.NewPurger(r.Stored(), nil).Repack(x.t.Context(), p.Object, func(s records.LocatedSection) bool {
+		check(x.t, errors.Join(err, read.NewPurger(r.Stored(), nil).Repack(x.t.Context(), p.Object, func(s records.LocatedSection) bool {
 			return s.Extent == p.Extent
 		})))
 	}

@@ -1,6 +1,9 @@
 package backup
 
-import "flotilla/server/backup/internal/contents"
+import (
+	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/read"
+)
 
 // Moment is the point to which a keyspace is restored. The zero value stands for the latest state
 // in the backup.
@@ -46,7 +49,7 @@ type Span = contents.Span
 //     after the verification, another cluster wrote to the backup.
 //   - Clock describes the part of the span whose times cannot be trusted, because a node's clock
 //     was wrong. It is empty if the times are in order.
-type Verdict = contents.Verdict
+type Verdict = read.Verdict
 
 // Terms is a keyspace's policy as the backup saved it. It embeds the catalog.Policy, with the
 // access rules and the settings. The name is unrelated to Raft's terms.
@@ -56,7 +59,7 @@ type Verdict = contents.Verdict
 //     were routed to another keyspace. Routes says for each where its clients went. A cluster must
 //     store these records before it trusts that CA for the first time.
 //   - Provenance is for client.RestoreOptions. It lets the tenant take its name back.
-type Terms = contents.Terms
+type Terms = read.Terms
 
 // Written describes the last keyspace that used a given name and was written to.
 //   - Timeline is the id of the timeline that stores its data, and Group is its group.
@@ -70,12 +73,12 @@ const EmptyRevision = contents.EmptyRevision
 
 // Purged says what a purge removed. Objects counts the deleted objects, and Packs the packs that
 // were rewritten without the keyspace. Bytes is the size of the keyspace's data in both.
-type Purged = contents.Purged
+type Purged = read.Purged
 
 // Absence is a time in which the backup was not at a location. Elsewhere lists the locations at
 // which it was instead, and is empty if the backup was stopped. Its method Describe returns the
 // warning for a restore.
-type Absence = contents.Absence
+type Absence = read.Absence
 
 // ObjectError says that the object with the name Key cannot be used. Err is the cause:
 // [ErrDamaged], [ErrForeign], [ErrKey], [ErrMixed] or bucket.ErrMissing. Its method Error names
@@ -98,9 +101,9 @@ var (
 	ErrNoMoment = contents.ErrNoMoment
 	// ErrEndsBeforeDeletion says that the last writes of a deleted keyspace are missing. Such an
 	// error also matches ErrNoMoment.
-	ErrEndsBeforeDeletion = contents.ErrEndsBeforeDeletion
+	ErrEndsBeforeDeletion = read.ErrEndsBeforeDeletion
 	// ErrOtherTenant says that the name belonged to another tenant at the requested moment.
-	ErrOtherTenant = contents.ErrOtherTenant
+	ErrOtherTenant = read.ErrOtherTenant
 	// ErrScratch says that Source.TempDir cannot be written, or is too small for a keyspace.
 	ErrScratch = contents.ErrScratch
 )

@@ -7,7 +7,7 @@ import (
 
 	"flotilla/internal/format/mvccwire"
 	"flotilla/raft/wire"
-	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/read"
 )
 
 // State is a keyspace as it was at some moment, in a temporary directory. It must be closed.
@@ -33,10 +33,10 @@ type State struct {
 	// is set.
 	Absence *Absence
 
-	replayed *contents.State
+	replayed *read.State
 }
 
-func newState(s *contents.State) *State {
+func newState(s *read.State) *State {
 	return &State{
 		Group:     s.Group,
 		Revision:  s.Revision,

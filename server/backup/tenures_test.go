@@ -21,6 +21,7 @@ import (
 	"flotilla/internal/testutil/admintest"
 	"flotilla/quictransport/pki"
 	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/read"
 	"flotilla/server/backup/internal/ship"
 )
 
@@ -176,12 +177,12 @@ func TestRestoreRefusesAOwnerWhoseNextOneItLacks(t *testing.T) {
 }
 
 // plannedAt returns the plan for a restore of the cluster.
-func (c *cluster) plannedAt(at time.Time) *contents.Plan {
+func (c *cluster) plannedAt(at time.Time) *read.Plan {
 	c.t.Helper()
 	a, err := c.reader().Stored().ReadAccount(c.t.Context(),
-		contents.AboutCluster(at))
+		read.AboutCluster(at))
 	check(c.t, err)
-	p, err := contents.NewPlan(c.t.Context(), a, contents.NewReplayer(a.Reader, c.source.TempDir, false))
+	p, err := read.NewPlan(c.t.Context(), a, read.NewReplayer(a.Reader, c.source.TempDir, false))
 	check(c.t, err)
 	return p
 }
@@ -346,7 +347,7 @@ func TestNamesakesRememberAPurgedTenant(t *testing.T) {
 		c.delete("a")
 		second := c.create("a")
 		view := c.nodes[1].Host.View()
-		want := []contents.Namesake{
+		want := []read.Namesake{
 			{Group: first, Tenant: view.TenantOf(first), Lineage: 0, HasData: true},
 			{Group: restored, Tenant: view.TenantOf(first), Lineage: 0, HasData: true},
 			{Group: second, Tenant: view.TenantOf(second), Lineage: 0, HasData: true},
@@ -402,7 +403,7 @@ func TestAPurgeMakesNoEarlierTenantTheLastOwner(t *testing.T) {
 }
 
 // latestVerdicts returns what VerifyLatest says of the keyspace g, if it gets that one's hash.
-func (c *cluster) latestVerdicts(g flotilla.GroupID) []contents.Verdict {
+func (c *cluster) latestVerdicts(g flotilla.GroupID) []read.Verdict {
 	c.t.Helper()
 	host := c.nodes[1].Host
 	hash, err := host.Admin().HashKeyspace(c.t.Context(), host.View().NameOf(g))
@@ -410,10 +411,10 @@ func (c *cluster) latestVerdicts(g flotilla.GroupID) []contents.Verdict {
 	return c.verdictsOn(g, hash)
 }
 
-func (c *cluster) verdictsOn(g flotilla.GroupID, hash flotilla.StateHash) (verdicts []contents.Verdict) {
+func (c *cluster) verdictsOn(g flotilla.GroupID, hash flotilla.StateHash) (verdicts []read.Verdict) {
 	c.t.Helper()
 	live := map[flotilla.GroupID]flotilla.StateHash{g: hash}
-	check(c.t, c.reader().VerifyLatest(c.t.Context(), "", live, func(v contents.Verdict) {
+	check(c.t, c.reader().VerifyLatest(c.t.Context(), "", live, func(v read.Verdict) {
 		if v.Group == g {
 			verdicts = append(verdicts, v)
 		}
@@ -435,7 +436,7 @@ func TestVerifyLatestChecksAKeptKeyspaceThatRuns(t *testing.T) {
 
 		c.sort()
 		check(t, os.RemoveAll(c.files(fmt.Sprint("keyspaces/a/", kept))[0]))
-		isMissingBase := func(v contents.Verdict) bool { return strings.Contains(fmt.Sprint(v.Err), "has no base snapshot") }
+		isMissingBase := func(v read.Verdict) bool { return strings.Contains(fmt.Sprint(v.Err), "has no base snapshot") }
 		if got := c.latestVerdicts(kept); !slices.ContainsFunc(got, isMissingBase) {
 			t.Errorf("without its objects, the verdicts are %+v", got)
 		}

@@ -14,6 +14,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/testutil/s3test"
 	"flotilla/server/backup/internal/contents"
+	"flotilla/server/backup/internal/read"
 	"flotilla/server/backup/internal/ship"
 	"flotilla/server/backup/internal/storage"
 )
@@ -76,7 +77,7 @@ func TestOldVersionsAreFoundUntilTheyExpire(t *testing.T) {
 			t.Fatalf("the bucket keeps versions: %t, %v", keeps, err)
 		}
 
-		query := contents.VersionQuery{
+		query := read.VersionQuery{
 			Names:   []string{"gone"},
 			Selects: func(_ string, id flotilla.GroupID) bool { return id == gone },
 			GoneBy:  time.Now(),

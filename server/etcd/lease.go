@@ -323,7 +323,7 @@ func (c *call) renew(id int64) (mvccwire.Answer, error) {
 			mvccwire.OpLeaseRenew, mvccwire.AppendInt(nil, etcdfield.LeaseKeepAliveRequestID, id),
 		)
 		cancel()
-		if !isTransient(err) || time.Since(began) > c.lastRenewalTry(err) {
+		if !IsTransient(err) || time.Since(began) > c.lastRenewalTry(err) {
 			return answer, err
 		}
 		if c.server.ctx.Err() != nil || syncutil.Sleep(c.ctx, maxRetryBackoff) != nil {
@@ -343,9 +343,9 @@ func (c *call) lastRenewalTry(err error) time.Duration {
 	return cfg.requestTimeout() - cfg.ElectionTimeout
 }
 
-// isTransient reports whether the same request may succeed at this node a moment after it has
+// IsTransient reports whether the same request may succeed at this node a moment after it has
 // failed with err.
-func isTransient(err error) bool {
+func IsTransient(err error) bool {
 	code := status.Code(err)
 	return code == codes.Unavailable || code == codes.DeadlineExceeded || isOverload(err)
 }

@@ -147,7 +147,7 @@ func (c *call) retryUntilAnswered(tag []byte, t *pb.TxnRequest) (txnResult, erro
 		delay := maxRetryBackoff
 		if errors.Is(err, statusOf(mvccwire.ErrCorrupt)) {
 			delay = c.server.cfg.ElectionTimeout
-		} else if !isTransient(err) {
+		} else if !IsTransient(err) {
 			return out, err
 		}
 		if syncutil.Sleep(c.ctx, delay) != nil {

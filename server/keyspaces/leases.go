@@ -28,9 +28,9 @@ const (
 	// expireTimeout is the time limit for one batch of expiries. A batch that times out is
 	// tried again.
 	expireTimeout = 5 * time.Second
-	// rereadDelay is how long to wait before reading a machine's leases again, after the read has
+	// RereadDelay is how long to wait before reading a machine's leases again, after the read has
 	// failed or a panic has made the node drop their deadlines.
-	rereadDelay = 10 * time.Second
+	RereadDelay = 10 * time.Second
 	// panicLabelLeases names this work in the report of a panic.
 	panicLabelLeases = "the expiry of leases"
 	// noTerm stands in for a Raft term where this node must not expire a keyspace's leases, and
@@ -164,7 +164,7 @@ func (l *leases) changeLocked(g flotilla.GroupID, change func()) {
 	defer func() {
 		if !returned {
 			l.queue.Abandon(g)
-			l.unloaded[g] = &leaseCursor{from: math.MinInt64, notBefore: l.now() + rereadDelay}
+			l.unloaded[g] = &leaseCursor{from: math.MinInt64, notBefore: l.now() + RereadDelay}
 		}
 	}()
 	change()
@@ -213,7 +213,7 @@ func (l *leases) loadAll() {
 			if err != nil {
 				l.node.log.Warn("cannot read a keyspace's leases: they do not expire while this node leads",
 					"group", g, "error", err)
-				cursor.notBefore = l.now() + rereadDelay
+				cursor.notBefore = l.now() + RereadDelay
 			}
 		}
 	}

@@ -39,7 +39,7 @@ func TestAPanicInTheLeaseQueueFailsOnlyItsKeyspace(t *testing.T) {
 		t.Errorf("the panics are %+v", r)
 	}
 
-	l.began = l.began.Add(-rereadDelay)
+	l.began = l.began.Add(-RereadDelay)
 	cursor := l.cursorsDue()[broken]
 	if cursor == nil {
 		t.Fatal("the leases are not read again")

@@ -67,12 +67,12 @@ type storedAges struct {
 	CRC     uint32
 }
 
-// revisionClockFile reads and writes agesFile in dir. savedAt is the time of the last attempt to
+// revisionClockFile reads and writes agesFile in dir. SavedAt is the time of the last attempt to
 // write it, bytes is the size at that attempt, and failing says that the attempt failed.
 type revisionClockFile struct {
 	dir     string
 	cluster wire.ClusterID
-	savedAt time.Time
+	SavedAt time.Time
 	bytes   int
 	failing bool
 }
@@ -82,7 +82,7 @@ type revisionClockFile struct {
 func (f *revisionClockFile) isDue(step time.Duration) bool {
 	interval := min(step, saveAgesInterval)
 	rateLimit := time.Duration(f.bytes/agesBytesPerSecond) * time.Second
-	return time.Since(f.savedAt) >= max(interval, rateLimit)
+	return time.Since(f.SavedAt) >= max(interval, rateLimit)
 }
 
 // read returns the ages in the file. It returns none, and no error, if the file is missing or
@@ -113,7 +113,7 @@ func (file *storedAges) isIntact() bool {
 
 func (f *revisionClockFile) write(all []keyspaceAges) error {
 	ages := agesCodec.Marshal(&all)
-	f.savedAt, f.bytes = time.Now(), len(ages)
+	f.SavedAt, f.bytes = time.Now(), len(ages)
 	file := storedAges{
 		Format:  level.MinServing.Format(agesFile),
 		Cluster: f.cluster,
@@ -156,7 +156,7 @@ func (c *compactor) save() {
 // was taken later.
 func (c *compactor) fileIsOutdated() bool {
 	for _, revisionClock := range c.revisionClocks {
-		ageWhenSaved := c.file.savedAt.Sub(revisionClock.newest().at)
+		ageWhenSaved := c.file.SavedAt.Sub(revisionClock.newest().at)
 		if revisionClock.policy.Age > 0 && ageWhenSaved < revisionClock.policy.Age {
 			return true
 		}

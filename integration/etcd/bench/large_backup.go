@@ -59,8 +59,8 @@ const stepsPerSnapshot = 5
 
 // periodicSnapshots is the backup of etcd. Only the newest snapshot is kept.
 type periodicSnapshots struct {
-	// savedAt is when the newest complete snapshot began, or else when the backup did.
-	savedAt atomic.Pointer[time.Time]
+	// SavedAt is when the newest complete snapshot began, or else when the backup did.
+	SavedAt atomic.Pointer[time.Time]
 	cancel  context.CancelFunc
 	ended   chan error
 }
@@ -68,7 +68,7 @@ type periodicSnapshots struct {
 func startSnapshots(ctx context.Context, client *clientv3.Client, dir string) *periodicSnapshots {
 	ctx, cancel := context.WithCancel(ctx)
 	b := &periodicSnapshots{cancel: cancel, ended: make(chan error, 1)}
-	b.savedAt.Store(new(time.Now()))
+	b.SavedAt.Store(new(time.Now()))
 	go func() { b.ended <- b.run(ctx, client, dir) }()
 	return b
 }
@@ -87,7 +87,7 @@ func (b *periodicSnapshots) run(ctx context.Context, client *clientv3.Client, di
 		if err != nil {
 			return err
 		}
-		b.savedAt.Store(&began)
+		b.SavedAt.Store(&began)
 		testbed.Sleep(ctx, stepsPerSnapshot**largeStep-time.Since(began))
 	}
 }
@@ -110,7 +110,7 @@ func downloadSnapshot(ctx context.Context, client *clientv3.Client, path string)
 	return os.Rename(part.Name(), path)
 }
 
-func (b *periodicSnapshots) lag(context.Context) time.Duration { return time.Since(*b.savedAt.Load()) }
+func (b *periodicSnapshots) lag(context.Context) time.Duration { return time.Since(*b.SavedAt.Load()) }
 
 func (b *periodicSnapshots) stop() error {
 	b.cancel()

@@ -94,7 +94,7 @@ func (b *Bucket) findLostChanges(ctx context.Context) (changes []lostChange, _ e
 	// back, and that must not hide a reason to refuse the recovery.
 	var catalogs []*catalog.View
 	for _, timeline := range review.LaterCatalogs {
-		later, err := b.savedCatalog(ctx, timeline)
+		later, err := b.SavedCatalog(ctx, timeline)
 		switch {
 		case err == nil:
 			catalogs = append(catalogs, later)
@@ -129,8 +129,8 @@ func unknownRestrictions(err error) lostChange {
 	}
 }
 
-// savedCatalog returns the newest catalog that the backup has in the given timeline.
-func (b *Bucket) savedCatalog(ctx context.Context, timeline string) (*catalog.View, error) {
+// SavedCatalog returns the newest catalog that the backup has in the given timeline.
+func (b *Bucket) SavedCatalog(ctx context.Context, timeline string) (*catalog.View, error) {
 	r, err := b.reader(ctx, timeline)
 	if err != nil {
 		return nil, err

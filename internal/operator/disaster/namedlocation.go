@@ -81,7 +81,7 @@ func (b *Bucket) ownTimelines(ctx context.Context, clusterID string) (seen []ops
 		}
 		// A cluster that was bootstrapped again has the same id. If the catalog cannot be
 		// decrypted, no keyspace can be restored from that timeline either.
-		if last, err := b.savedCatalog(ctx, l.ID); err == nil && !saved.ShareDisk(live, last) {
+		if last, err := b.SavedCatalog(ctx, l.ID); err == nil && !saved.ShareDisk(live, last) {
 			continue
 		}
 		timeline := ops.SeenTimeline{ID: l.ID}

@@ -35,7 +35,7 @@ func (b *Bucket) checkKey(ctx context.Context, groups []*ops.GroupRecovery) erro
 	}
 	slices.Sort(timelines)
 	for _, timeline := range slices.Compact(timelines) {
-		if _, err := b.savedCatalog(ctx, timeline); errors.Is(err, backup.ErrKey) {
+		if _, err := b.SavedCatalog(ctx, timeline); errors.Is(err, backup.ErrKey) {
 			return fmt.Errorf("%w: %w", ErrBackupUnreadable, err)
 		}
 	}

@@ -77,7 +77,7 @@ var backupFaults = []Mutant{
 		Name: "overlap-applied-twice", Breaks: "a restore applies commands again that it has had",
 		Killer: "server/backup TestCommandsThatWereShippedTwice",
 		Edits: []Edit{{
-			"server/backup/internal/contents/replay.go",
+			"server/backup/internal/read/state.go",
 			`if c.Index <= have {`,
 			`if c.Index <= have && !FAULT {`,
 		}},
@@ -87,8 +87,8 @@ var backupFaults = []Mutant{
 		Killer: "server/backup TestBadObjectsAreRefusedByName",
 		Edits: []Edit{{
 			"server/backup/internal/contents/keyspacehistory.go",
-			`if c.afterGap != nil && (m.Time.IsZero()`,
-			`if !FAULT && c.afterGap != nil && (m.Time.IsZero()`,
+			`if c.AfterGap != nil && (m.Time.IsZero()`,
+			`if !FAULT && c.AfterGap != nil && (m.Time.IsZero()`,
 		}},
 	},
 	{
@@ -202,8 +202,8 @@ var backupFaults = []Mutant{
 		Killer: "server/backup TestPolicyOfADeletedKeyspaceIsExactOrRefused",
 		Edits: []Edit{{
 			"server/backup/internal/contents/catalogs.go",
-			`if after.previous <= before.State.Index ||`,
-			`if FAULT || after.previous <= before.State.Index ||`,
+			`if after.Previous <= before.State.Index ||`,
+			`if FAULT || after.Previous <= before.State.Index ||`,
 		}},
 	},
 	{
@@ -274,8 +274,8 @@ var backupFaults = []Mutant{
 		Killer: "server/backup TestVerifyFindsLostSnapshots",
 		Edits: []Edit{{
 			"server/backup/internal/contents/account.go",
-			`if len(a.skipped) > 0 {`,
-			`if len(a.skipped) > 0 && !FAULT {`,
+			`if len(a.Skipped) > 0 {`,
+			`if len(a.Skipped) > 0 && !FAULT {`,
 		}},
 	},
 	{
@@ -323,9 +323,9 @@ var backupFaults = []Mutant{
 		Breaks: "a revision whose objects are lost gives the keyspace that had the name before",
 		Killer: "server/backup TestLostRevisionIsNotThatOfTheKeyspaceBefore",
 		Edits: []Edit{{
-			"server/backup/internal/contents/replay.go",
-			`if a.mayHaveLostRevision(later, m.Revision) {`,
-			`if a.mayHaveLostRevision(later, m.Revision) && !FAULT {`,
+			"server/backup/internal/read/source.go",
+			`if mayHaveLostRevision(a, later, m.Revision) {`,
+			`if mayHaveLostRevision(a, later, m.Revision) && !FAULT {`,
 		}},
 	},
 }

@@ -32,7 +32,7 @@ func Command(sh *shell.Shell) *cli.Command {
 					value:    make([]byte, s.Bytes("value-size", 0, 1<<20)),
 					duration: s.Duration("duration", time.Millisecond, 24*time.Hour),
 					keys:     int(s.Number("keys", 1, 1_000_000)),
-					groups:   readGroups(s),
+					groups:   ReadGroups(s),
 				}
 				return connect.WithClient(ctx, sh, s, b.run)
 			}),

@@ -19,9 +19,9 @@ import (
 	"flotilla/cmd/flotilla/internal/shell"
 )
 
-// readGroups returns the group ids in --groups, or nil if the flag says "all". An invalid value is
+// ReadGroups returns the group ids in --groups, or nil if the flag says "all". An invalid value is
 // recorded as an error in s.
-func readGroups(s *cmdline.Settings) []uint64 {
+func ReadGroups(s *cmdline.Settings) []uint64 {
 	x := s.Find("groups")
 	if slices.Contains(cmdline.SplitList(x.Value), "all") {
 		return nil

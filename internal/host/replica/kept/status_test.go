@@ -38,7 +38,7 @@ func TestStatusNeverOverstatesTheCluster(t *testing.T) {
 	type view = *catalog.View
 	for name, c := range map[string]struct {
 		change    func(now view)
-		noCatalog bool
+		NoCatalog bool
 		want      ops.AsideStatus
 	}{
 		"only this node has rejoined": {change: func(view) {}, want: ops.AsideContinued},
@@ -89,17 +89,17 @@ func TestStatusNeverOverstatesTheCluster(t *testing.T) {
 			},
 			want: ops.AsideUnknown,
 		},
-		"the folder has no catalog": {change: func(view) {}, noCatalog: true, want: ops.AsideUnchecked},
+		"the folder has no catalog": {change: func(view) {}, NoCatalog: true, want: ops.AsideUnchecked},
 		"the folder has no catalog, and the cluster no replica": {
 			change:    func(v view) { v.Groups[shop].Lost = []wire.NodeID{1, 2, 3} },
-			noCatalog: true,
+			NoCatalog: true,
 			want:      ops.AsideNoReplica,
 		},
 	} {
 		then, now := threeNodes(), threeNodes()
 		now.Topology.Nodes[0].Generation = 99
 		c.change(now)
-		if c.noCatalog {
+		if c.NoCatalog {
 			then = nil
 		}
 		got := (&cluster{now: now, hasKeyspaces: true}).judge(heldGroup{id: shop}, then)

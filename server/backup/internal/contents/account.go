@@ -25,34 +25,34 @@ const (
 
 // Question says what a reader needs to know of the backup.
 type Question struct {
-	// Names selects keyspaces. It is everyName for all, and empty for none.
+	// Names selects keyspaces. It is EveryName for all, and empty for none.
 	Names []string
-	// group, unless it is 0, leaves out all other keyspaces of those names.
-	group wire.GroupID
-	// allGroups asks for the snapshots of all groups that are not keyspaces. Without it, an account
+	// Group, unless it is 0, leaves out all other keyspaces of those names.
+	Group wire.GroupID
+	// AllGroups asks for the snapshots of all groups that are not keyspaces. Without it, an account
 	// has only those of the catalog.
-	allGroups bool
-	moment    Moment
+	AllGroups bool
+	Moment    Moment
 	// Need is newestState if the inventory may stand in for a listing.
 	Need Scope
-	// waits says that a cluster may be writing to the backup, so that an upload which is due is
+	// Waits says that a cluster may be writing to the backup, so that an upload which is due is
 	// worth waiting for.
-	waits bool
+	Waits bool
 	// keyless says that the reader is a node, which has a catalog of its own and no private key.
 	keyless bool
 }
 
-// everyName selects all keyspaces, because the empty name stands for all in a listing.
-var everyName = []string{""}
+// EveryName selects all keyspaces, because the empty name stands for all in a listing.
+var EveryName = []string{""}
 
 // AboutGroups is the question of a node. It asks for no keyspace, because a node cannot hold the
 // histories of all. The node visits them one by one, after it has read the account.
-var AboutGroups = Question{allGroups: true, Need: NewestState, keyless: true}
+var AboutGroups = Question{AllGroups: true, Need: NewestState, keyless: true}
 
-// selects reports whether q asks for the keyspace name, or with "" for the other groups.
-func (q Question) selects(name string) bool {
+// Selects reports whether q asks for the keyspace name, or with "" for the other groups.
+func (q Question) Selects(name string) bool {
 	if name == "" {
-		return q.allGroups
+		return q.AllGroups
 	}
 	return slices.Contains(q.Names, "") || slices.Contains(q.Names, name)
 }
@@ -83,27 +83,27 @@ type Account struct {
 	Groups     map[wire.GroupID]*History
 	Catalogs   []Piece
 	onlyNewest bool
-	// newest is the latest usable catalog, and skipped has the errors of later ones. If none can be
-	// read, newest.View is nil and noCatalog says why.
-	newest    savedCatalog
-	skipped   []error
-	noCatalog error
+	// Newest is the latest usable catalog, and skipped has the errors of later ones. If none can be
+	// read, newest.View is nil and NoCatalog says why.
+	Newest    SavedCatalog
+	Skipped   []error
+	NoCatalog error
 
 	// Histories are those of the selected keyspaces, sorted by name and then oldest first.
 	// fromInventory says that they may lack what precedes their last bases, and may have objects
 	// that are lost. vanished has the histories whose data is known only from the records.
 	Histories     []*History
 	FromInventory bool
-	vanished      map[records.HistoryID]bool
+	Vanished      map[records.HistoryID]bool
 	// parsed has some of the older catalogs, because the searches for rows meet the same ones.
-	parsed map[PieceID]savedCatalog
+	parsed map[PieceID]SavedCatalog
 	// packsSeen has the keys of the packs that the histories were read from.
 	packsSeen []string
 }
 
-// errInDoubt is what the callback of consult returns if it has found a fault that it reports in its
+// ErrInDoubt is what the callback of consult returns if it has found a fault that it reports in its
 // own way, but that another look at the bucket might clear.
-var errInDoubt = fmt.Errorf("%w as a whole", ErrNoMoment)
+var ErrInDoubt = fmt.Errorf("%w as a whole", ErrNoMoment)
 
 // Consult calls use with an account of the backup. If use fails, consult calls it again with a new
 // account, for as long as that may help:
@@ -111,10 +111,10 @@ var errInDoubt = fmt.Errorf("%w as a whole", ErrNoMoment)
 //   - The account relied on the inventory. Only a listing shows which objects are lost, and finds
 //     an older base in place of a damaged one.
 //
-// It returns the last error of use, but nil for errInDoubt.
+// It returns the last error of use, but nil for ErrInDoubt.
 func (r *Reader) Consult(ctx context.Context, q Question, use func(*Account) error) error {
 	for tries := 0; ; {
-		a, err := r.awaitAccount(ctx, q)
+		a, err := r.AwaitAccount(ctx, q)
 		if err != nil {
 			return err
 		}
@@ -124,14 +124,14 @@ func (r *Reader) Consult(ctx context.Context, q Question, use func(*Account) err
 		}
 
 		isListed := !a.FromInventory && !a.onlyNewest
-		mayHaveMoved := errors.Is(err, errGarbled) || (isListed && isTransient(err))
-		mayRetry := tries < rereads && (IsUnsound(err) || isTransient(err)) && syncutil.Sleep(ctx, rereadDelay) == nil
+		mayHaveMoved := errors.Is(err, ErrGarbled) || (isListed && IsTransient(err))
+		mayRetry := tries < rereads && (IsUnsound(err) || IsTransient(err)) && syncutil.Sleep(ctx, RereadDelay) == nil
 		switch {
 		case mayRetry && (mayHaveMoved || a.isOutdated(ctx)):
 			tries++
 		case !isListed && ctx.Err() == nil:
 			q.Need, tries = WholeHistory, 0
-		case err == errInDoubt:
+		case err == ErrInDoubt:
 			return ctx.Err()
 		default:
 			return err
@@ -140,23 +140,23 @@ func (r *Reader) Consult(ctx context.Context, q Question, use func(*Account) err
 	}
 }
 
-// narrowTo is for a callback of consult that has finished with all keyspaces but those with the
-// given names. It returns errInDoubt if there are any, and limits the next account to them.
-func (a *Account) narrowTo(names []string) error {
+// NarrowTo is for a callback of consult that has finished with all keyspaces but those with the
+// given names. It returns ErrInDoubt if there are any, and limits the next account to them.
+func (a *Account) NarrowTo(names []string) error {
 	if len(names) == 0 {
 		return nil
 	}
 	a.Names = names
-	return errInDoubt
+	return ErrInDoubt
 }
 
-// awaitAccount is readAccount, but reads again while the saved catalog and the data disagree about
+// AwaitAccount is readAccount, but reads again while the saved catalog and the data disagree about
 // a group, and an upload that is under way may explain that. It waits only for the groups of the
 // first account, and then once for those that have come meanwhile, because a busy cluster may
 // always have a new one.
-func (r *Reader) awaitAccount(ctx context.Context, q Question) (*Account, error) {
+func (r *Reader) AwaitAccount(ctx context.Context, q Question) (*Account, error) {
 	a, err := r.ReadAccount(ctx, q)
-	if err != nil || !q.waits {
+	if err != nil || !q.Waits {
 		return a, err
 	}
 	awaited, _ := a.disagreements()
@@ -188,10 +188,10 @@ func (r *Reader) awaitAccount(ctx context.Context, q Question) (*Account, error)
 // that have got a name after it was saved, and those whose deletion waits for their last writes.
 // lastUpload is the time of the latest upload that shows the cluster at work on them.
 func (a *Account) disagreements() (groups []wire.GroupID, lastUpload int64) {
-	if a.newest.View == nil {
+	if a.Newest.View == nil {
 		return nil, 0
 	}
-	lastUpload = a.newest.savedAt
+	lastUpload = a.Newest.SavedAt
 	uploaded := map[wire.GroupID]bool{}
 	for id, history := range a.Groups {
 		uploaded[id] = true
@@ -200,16 +200,16 @@ func (a *Account) disagreements() (groups []wire.GroupID, lastUpload int64) {
 	for _, history := range a.Histories {
 		id := history.ID()
 		uploaded[id.Group] = true
-		if ownershipOf(a.newest.View, id) == laterOwner {
+		if OwnershipOf(a.Newest.View, id) == LaterOwner {
 			groups = append(groups, id.Group)
 			lastUpload = max(lastUpload, history.began())
-		} else if g, _ := a.newest.FindGroup(id.Group); history.FindEnd().Revision < g.Last.Revision {
+		} else if g, _ := a.Newest.FindGroup(id.Group); history.FindEnd().Revision < g.Last.Revision {
 			groups = append(groups, id.Group)
 		}
 	}
-	for g := range a.newest.Live() {
-		isAsked := a.selects(g.OwnName()) && (a.group == 0 || a.group == g.ID)
-		if isAsked && MustBeStored(a.newest.View, g) && !uploaded[g.ID] && a.Marks[g.ID].To == 0 {
+	for g := range a.Newest.Live() {
+		isAsked := a.Selects(g.OwnName()) && (a.Group == 0 || a.Group == g.ID)
+		if isAsked && MustBeStored(a.Newest.View, g) && !uploaded[g.ID] && a.Marks[g.ID].To == 0 {
 			groups = append(groups, g.ID)
 		}
 	}
@@ -220,7 +220,7 @@ func (a *Account) disagreements() (groups []wire.GroupID, lastUpload int64) {
 // a loss that does not exist: the catalog was saved again, or a sorting or a purge has been at
 // work. New packs do not count, so the answer is mostly false even in a busy cluster.
 func (a *Account) isOutdated(ctx context.Context) bool {
-	now, err := a.Reader.readGroups(ctx, Question{Need: NewestState})
+	now, err := a.Reader.ReadGroups(ctx, Question{Need: NewestState})
 	if err != nil {
 		return false
 	}
@@ -238,8 +238,8 @@ func (a *Account) isOutdated(ctx context.Context) bool {
 
 // ReadAccount reads the account that answers q. It fails only if the bucket cannot be read.
 func (r *Reader) ReadAccount(ctx context.Context, q Question) (a *Account, err error) {
-	err = reread(ctx, func() (err error) {
-		a, err = r.readGroups(ctx, q)
+	err = Reread(ctx, func() (err error) {
+		a, err = r.ReadGroups(ctx, q)
 		if err == nil && !q.keyless {
 			err = a.findNewestCatalog(ctx)
 		}
@@ -247,7 +247,7 @@ func (r *Reader) ReadAccount(ctx context.Context, q Question) (a *Account, err e
 			err = a.readHistories(ctx)
 		}
 		if err == nil && a.mayMissSortedPacks() {
-			r.ignoresSortedUpTo = true
+			r.IgnoresSortedUpTo = true
 			a.Histories = nil
 			err = a.readHistories(ctx)
 		}
@@ -256,16 +256,16 @@ func (r *Reader) ReadAccount(ctx context.Context, q Question) (a *Account, err e
 	return a, err
 }
 
-// readGroups begins an account with the records of uploads, and with the groups that are not
+// ReadGroups begins an account with the records of uploads, and with the groups that are not
 // keyspaces. It decrypts nothing but the header of a catalog whose loss is in question.
-func (r *Reader) readGroups(ctx context.Context, q Question) (*Account, error) {
+func (r *Reader) ReadGroups(ctx context.Context, q Question) (*Account, error) {
 	uploaded, err := r.ReadUploads(ctx)
 	if err != nil {
 		return nil, err
 	}
 	a := &Account{Reader: r, Question: q, uploads: uploaded}
 	// Any snapshot may show that the time of a moment is in doubt (see checkSnapshotTimes).
-	if q.allGroups && !q.moment.Time.IsZero() {
+	if q.AllGroups && !q.Moment.Time.IsZero() {
 		return a, a.listGroups(ctx, WholeHistory)
 	}
 	return a, a.listGroups(ctx, q.Need)
@@ -274,7 +274,7 @@ func (r *Reader) readGroups(ctx context.Context, q Question) (*Account, error) {
 // listGroups sets a.groups, a.catalogs and a.onlyNewest.
 func (a *Account) listGroups(ctx context.Context, need Scope) error {
 	folder := records.SnapshotsFolder(a.Reader.TimelineID, wire.MetadataGroup)
-	if a.allGroups {
+	if a.AllGroups {
 		folder = records.GroupsFolder(a.Reader.TimelineID)
 	}
 	a.Groups, a.Reader.UsedInventory = map[wire.GroupID]*History{}, false
@@ -288,8 +288,8 @@ func (a *Account) listGroups(ctx context.Context, need Scope) error {
 	return err
 }
 
-// listOlderSnapshots adds the snapshots that the inventory has left out.
-func (a *Account) listOlderSnapshots(ctx context.Context) error {
+// ListOlderSnapshots adds the snapshots that the inventory has left out.
+func (a *Account) ListOlderSnapshots(ctx context.Context) error {
 	if !a.onlyNewest {
 		return nil
 	}
@@ -308,7 +308,7 @@ func (a *Account) StoredSnapshots(id wire.GroupID) []Piece {
 func (a *Account) SnapshotsOf(ctx context.Context, id wire.GroupID) []Piece {
 	snapshots := a.StoredSnapshots(id)
 	// The records of a deleted group outlast its snapshots, until the next audit.
-	if len(snapshots) == 0 && a.newest.View != nil && IsDeleted(a.newest.View, id) {
+	if len(snapshots) == 0 && a.Newest.View != nil && IsDeleted(a.Newest.View, id) {
 		return nil
 	}
 	return a.withLost(ctx, id, snapshots)
@@ -329,35 +329,35 @@ func (a *Account) EachOtherGroup(visit func(*History) error) error {
 	return nil
 }
 
-// findNewestCatalog sets a.newest, a.skipped and a.noCatalog. A single keyspace can be read without
+// findNewestCatalog sets a.newest, a.skipped and a.NoCatalog. A single keyspace can be read without
 // a catalog, so it returns only an error that another try may avoid.
 func (a *Account) findNewestCatalog(ctx context.Context) error {
 	c, skipped, err := a.Reader.LastCatalog(ctx, a.Catalogs)
 	if err != nil && !errors.Is(err, ErrKey) && a.onlyNewest {
-		if err := a.listOlderSnapshots(ctx); err != nil {
+		if err := a.ListOlderSnapshots(ctx); err != nil {
 			return err
 		}
 		c, skipped, err = a.Reader.LastCatalog(ctx, a.Catalogs)
 	}
 	switch {
-	case isTransient(err) || ctx.Err() != nil:
+	case IsTransient(err) || ctx.Err() != nil:
 		return cmp.Or(ctx.Err(), err)
 	case len(a.StoredSnapshots(wire.MetadataGroup)) == 0:
-		a.noCatalog = errNoCatalog
+		a.NoCatalog = ErrNoCatalog
 	case err != nil:
-		a.noCatalog = err
+		a.NoCatalog = err
 	default:
-		a.newest, a.skipped = c, skipped
+		a.Newest, a.Skipped = c, skipped
 	}
 	return nil
 }
 
-// catalogFault says why the last catalog that was saved cannot be used, or is nil.
-func (a *Account) catalogFault() error {
-	if len(a.skipped) > 0 {
-		return a.skipped[0]
+// CatalogFault says why the last catalog that was saved cannot be used, or is nil.
+func (a *Account) CatalogFault() error {
+	if len(a.Skipped) > 0 {
+		return a.Skipped[0]
 	}
-	return a.noCatalog
+	return a.NoCatalog
 }
 
 // readHistories sets a.histories and what describes them.
@@ -365,10 +365,10 @@ func (a *Account) readHistories(ctx context.Context) error {
 	names := slices.Compact(slices.Sorted(slices.Values(a.Names)))
 	// The inventory has all keyspaces anyway, and one listing is cheaper than many.
 	if len(names) > FetchesAtOnce || (len(names) > 1 && a.Need == NewestState) {
-		names = everyName
+		names = EveryName
 	}
 	for _, name := range names {
-		histories, err := a.Reader.historiesAt(ctx, name, a.moment, a.Need)
+		histories, err := a.Reader.historiesAt(ctx, name, a.Moment, a.Need)
 		if err != nil {
 			return err
 		}
@@ -376,7 +376,7 @@ func (a *Account) readHistories(ctx context.Context) error {
 		a.FromInventory = a.FromInventory || a.Reader.UsedInventory
 		a.packsSeen = slices.AppendSeq(a.packsSeen, maps.Keys(a.Reader.Packs))
 	}
-	a.Histories = slices.DeleteFunc(a.Histories, func(h *History) bool { return !a.selects(h.ID().Name) })
+	a.Histories = slices.DeleteFunc(a.Histories, func(h *History) bool { return !a.Selects(h.ID().Name) })
 
 	if err := a.listUnannounced(ctx); err != nil {
 		return err
@@ -384,8 +384,8 @@ func (a *Account) readHistories(ctx context.Context) error {
 	if err := a.addVanished(ctx); err != nil {
 		return err
 	}
-	if a.group != 0 {
-		a.Histories = slices.DeleteFunc(a.Histories, func(h *History) bool { return h.ID().Group != a.group })
+	if a.Group != 0 {
+		a.Histories = slices.DeleteFunc(a.Histories, func(h *History) bool { return h.ID().Group != a.Group })
 	}
 	err := a.SortByOwner(ctx, a.Histories)
 	a.backdateVanished()
@@ -395,13 +395,13 @@ func (a *Account) readHistories(ctx context.Context) error {
 // listUnannounced lists the folders of the keyspaces that the saved catalog has and the inventory
 // lacks. Most of them wait for their first base, but the bucket may also have lost an intent.
 func (a *Account) listUnannounced(ctx context.Context) error {
-	if !a.FromInventory || a.newest.View == nil {
+	if !a.FromInventory || a.Newest.View == nil {
 		return nil
 	}
 	known := a.ByID()
 	var folders []string
-	for g := range a.newest.Live() {
-		if isPermanentKeyspace(g) && a.selects(g.Name) && known[records.HistoryID{Name: g.Name, Group: g.ID}] == nil {
+	for g := range a.Newest.Live() {
+		if IsPermanentKeyspace(g) && a.Selects(g.Name) && known[records.HistoryID{Name: g.Name, Group: g.ID}] == nil {
 			folders = append(folders, records.HistoryID{Name: g.Name, Group: g.ID}.Folder(a.Reader.TimelineID))
 		}
 	}
@@ -414,11 +414,11 @@ func (a *Account) listUnannounced(ctx context.Context) error {
 // gets a marker of its beginning, as if the retention had removed its bases. No reader then takes
 // an earlier keyspace of the name in its location.
 func (a *Account) addVanished(ctx context.Context) error {
-	a.vanished = map[records.HistoryID]bool{}
-	known, expiry := a.ByID(), a.Reader.NewExpiryCheck(a.newest.View)
+	a.Vanished = map[records.HistoryID]bool{}
+	known, expiry := a.ByID(), a.Reader.NewExpiryCheck(a.Newest.View)
 	for id := range a.Recorded.Entries {
 		history := known[id]
-		if id.Name == "" || !a.selects(id.Name) || (history != nil && history.hasData()) {
+		if id.Name == "" || !a.Selects(id.Name) || (history != nil && history.HasData()) {
 			continue
 		}
 		recorded := &History{a.Recorded.Pieces(a.Reader.TimelineID, id)}
@@ -431,7 +431,7 @@ func (a *Account) addVanished(ctx context.Context) error {
 			continue
 		}
 		// A revision that the keyspace has not reached may be one of an earlier keyspace.
-		if a.moment.Time.IsZero() && a.moment.Revision > recorded.FindEnd().Revision {
+		if a.Moment.Time.IsZero() && a.Moment.Revision > recorded.FindEnd().Revision {
 			continue
 		}
 		if history == nil {
@@ -441,7 +441,7 @@ func (a *Account) addVanished(ctx context.Context) error {
 		began := recorded.history()[0].Extent
 		began.Kind = records.KindBegan
 		history.Pieces = append(history.Pieces, Piece{Extent: began})
-		a.vanished[id] = true
+		a.Vanished[id] = true
 	}
 	return nil
 }
@@ -450,7 +450,7 @@ func (a *Account) addVanished(ctx context.Context) error {
 // records go back only to its last base, so it may have had the name at any time since then.
 func (a *Account) backdateVanished() {
 	for i, history := range a.Histories {
-		if i == 0 || !a.vanished[history.ID()] || a.Histories[i-1].ID().Name != history.ID().Name {
+		if i == 0 || !a.Vanished[history.ID()] || a.Histories[i-1].ID().Name != history.ID().Name {
 			continue
 		}
 		if before := a.Histories[i-1].End(); !before.IsZero() {
@@ -468,8 +468,8 @@ func (a *Account) ByID() map[records.HistoryID]*History {
 	return all
 }
 
-// historiesOf returns the histories of one name, oldest first.
-func (a *Account) historiesOf(name string) []*History {
+// HistoriesOf returns the histories of one name, oldest first.
+func (a *Account) HistoriesOf(name string) []*History {
 	first, _ := slices.BinarySearchFunc(a.Histories, name, func(history *History, name string) int {
 		return strings.Compare(history.ID().Name, name)
 	})
@@ -480,9 +480,9 @@ func (a *Account) historiesOf(name string) []*History {
 	return a.Histories[first:end:end]
 }
 
-// relist lists the pieces of a history again, because sorting may have moved them. If nothing is
+// Relist lists the pieces of a history again, because sorting may have moved them. If nothing is
 // left of the history, it stays as it is.
-func (r *Reader) relist(ctx context.Context, history *History) error {
+func (r *Reader) Relist(ctx context.Context, history *History) error {
 	return r.EachKeyspace(ctx, history.ID().Name, WholeHistory, func(now *History) error {
 		if now.ID() == history.ID() {
 			*history = *now

@@ -54,7 +54,7 @@ func WithSparesFolded(snapshots []Piece) (catalogs []Piece) {
 
 // KeepAnchors corrects expired, which says which of the sorted snapshots of a group may go. For
 // each diff that stays, it keeps everything from the beginning of its run. That is more than its
-// anchors, but readers take a gap for a loss (see checkNoneLostBetween).
+// anchors, but readers take a gap for a loss (see CheckNoneLostBetween).
 func KeepAnchors(snapshots []Piece, expired []bool) {
 	neededFrom := wire.Index(math.MaxUint64)
 	for i, p := range slices.Backward(snapshots) {
@@ -89,9 +89,9 @@ func (r *Reader) ReadCatalogFile(ctx context.Context, p Piece) (f catalogFile, _
 	err := r.ReadPieces(ctx, []Piece{p}, read)
 	if p.HasSpare() {
 		f.parts = append(f.parts, p.SparePiece())
-		if isFaultOfObject(err) {
+		if IsFaultOfObject(err) {
 			// If the spare is at fault too, the first error is the one to report.
-			if again := r.ReadPieces(ctx, f.parts[1:], read); !isFaultOfObject(again) {
+			if again := r.ReadPieces(ctx, f.parts[1:], read); !IsFaultOfObject(again) {
 				err = again
 			}
 		}
@@ -101,7 +101,7 @@ func (r *Reader) ReadCatalogFile(ctx context.Context, p Piece) (f catalogFile, _
 	}
 
 	unusable := func(cause error) error {
-		return &pieceError{error: &ObjectError{p.Object.Key, cause}, piece: p.ID(), bad: []Piece{p}}
+		return &PieceError{error: &ObjectError{p.Object.Key, cause}, Piece: p.ID(), Bad: []Piece{p}}
 	}
 	diff, err := records.DecodeCatalogDiff(f.Content)
 	if err != nil {
@@ -123,10 +123,10 @@ func (r *Reader) ReadCatalogFile(ctx context.Context, p Piece) (f catalogFile, _
 	return f, nil
 }
 
-// isFaultOfObject reports whether err says that one object is missing or unusable, so that another
+// IsFaultOfObject reports whether err says that one object is missing or unusable, so that another
 // with the same content may serve.
-func isFaultOfObject(err error) bool {
-	return (isPieceError(err) && !errors.Is(err, ErrKey)) || errors.Is(err, bucket.ErrMissing)
+func IsFaultOfObject(err error) bool {
+	return (IsPieceError(err) && !errors.Is(err, ErrKey)) || errors.Is(err, bucket.ErrMissing)
 }
 
 // readAnchorResult is the outcome of reading the anchor with a key.
@@ -159,10 +159,10 @@ func (r *Reader) readAnchor(ctx context.Context, diff records.CatalogDiff) (cata
 			//
 			// Gap: the retention cannot remove a run at one stroke. A verification that lists
 			// the folder meanwhile reports the rest of that run.
-			read.err = &pieceError{error: &ObjectError{read.key, errAnchorLost}}
+			read.err = &PieceError{error: &ObjectError{read.key, errAnchorLost}}
 		}
 	}
-	if read.err == nil || isPieceError(read.err) {
+	if read.err == nil || IsPieceError(read.err) {
 		r.anchors = slices.Insert(r.anchors[:min(len(r.anchors), 2*MaxAnchors)], 0, read)
 	}
 	return read.file, read.err
@@ -170,15 +170,15 @@ func (r *Reader) readAnchor(ctx context.Context, diff records.CatalogDiff) (cata
 
 var errAnchorLost = errors.New("it is missing from the backup, and later catalogs build on it")
 
-// checkParts returns the fault of one of the parts of a catalog that could be read. The catalog
+// CheckParts returns the fault of one of the parts of a catalog that could be read. The catalog
 // then depends on a single object.
-func (r *Reader) checkParts(ctx context.Context, parts []Piece) error {
+func (r *Reader) CheckParts(ctx context.Context, parts []Piece) error {
 	if len(parts) == 1 {
 		return nil
 	}
 	for _, p := range parts {
 		err := r.ReadPieces(ctx, []Piece{p}, Discard)
-		if isFaultOfObject(err) {
+		if IsFaultOfObject(err) {
 			return fmt.Errorf("%w; the catalog can be restored without it", err)
 		} else if err != nil {
 			return err

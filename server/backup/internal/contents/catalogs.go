@@ -17,23 +17,23 @@ import (
 )
 
 var (
-	errNoCatalog   = fmt.Errorf("%w: the catalog is missing; restore single keyspaces into a new cluster", ErrNoMoment)
+	ErrNoCatalog   = fmt.Errorf("%w: the catalog is missing; restore single keyspaces into a new cluster", ErrNoMoment)
 	errCatalogLost = errors.New("the last catalog before a deletion is missing from the backup")
 )
 
-// savedCatalog is the cluster's catalog (the state of group 0), as read from a snapshot in the
+// SavedCatalog is the cluster's catalog (the state of group 0), as read from a snapshot in the
 // backup. It says which groups existed, and has their names, access rules and settings.
 //
 // The backup holds a series of such snapshots, and this file chooses the right one for a restore. A
-// piece is one stored snapshot, and its field Last is when it was taken. A pieceError says that a
+// piece is one stored snapshot, and its field Last is when it was taken. A PieceError says that a
 // piece is unusable. The retention is the job that deletes old objects from the backup.
-type savedCatalog struct {
+type SavedCatalog struct {
 	*catalog.View
 	State snapshotstream.State
-	// savedAt is when the snapshot was taken, in Unix milliseconds.
-	savedAt int64
-	// previous is the index of the catalog that was saved before this one, or 0 if that is unknown.
-	previous wire.Index
+	// SavedAt is when the snapshot was taken, in Unix milliseconds.
+	SavedAt int64
+	// Previous is the index of the catalog that was saved before this one, or 0 if that is unknown.
+	Previous wire.Index
 	// Parts has the objects in which it is stored, with those that it builds on.
 	Parts []Piece
 }
@@ -84,43 +84,43 @@ func deletionCount(v *catalog.View) int64 {
 	return n
 }
 
-func (r *Reader) ReadCatalog(ctx context.Context, p Piece) (c savedCatalog, err error) {
+func (r *Reader) ReadCatalog(ctx context.Context, p Piece) (c SavedCatalog, err error) {
 	file, err := r.ReadCatalogFile(ctx, p)
 	if err != nil {
 		return c, err
 	}
-	c.previous, c.Parts = file.previous, file.parts
+	c.Previous, c.Parts = file.previous, file.parts
 	d, err := snapshotstream.NewDecoder(bytes.NewReader(file.Content))
 	if err == nil {
-		c.State, c.savedAt = d.Header().State, p.Last
+		c.State, c.SavedAt = d.Header().State, p.Last
 		c.View, err = catalog.ReadState(c.State.Index, d)
 	}
 	return c, err
 }
 
-// checkNoneLostBetween fails if a group was deleted between two catalogs that are neighbours in the
+// CheckNoneLostBetween fails if a group was deleted between two catalogs that are neighbours in the
 // bucket, and another was saved between them. Only that one had the last trust and settings of the
 // deleted keyspace. Without a deletion a gap proves nothing, because release 0.9 has let such
 // catalogs expire.
-func (r *Reader) checkNoneLostBetween(before, after savedCatalog) error {
-	if after.previous <= before.State.Index || DeletionMark(before.View) == DeletionMark(after.View) {
+func (r *Reader) CheckNoneLostBetween(before, after SavedCatalog) error {
+	if after.Previous <= before.State.Index || DeletionMark(before.View) == DeletionMark(after.View) {
 		return nil
 	}
 	cause := fmt.Errorf("%w, so what was deleted comes back without its trust and settings; "+
 		"that catalog was saved between %s and %s",
-		errCatalogLost, FormatTime(before.savedAt), FormatTime(after.savedAt))
-	return &pieceError{error: &ObjectError{records.SnapshotsFolder(r.TimelineID, wire.MetadataGroup), cause}}
+		errCatalogLost, FormatTime(before.SavedAt), FormatTime(after.SavedAt))
+	return &PieceError{error: &ObjectError{records.SnapshotsFolder(r.TimelineID, wire.MetadataGroup), cause}}
 }
 
 // LastCatalog returns the newest usable catalog among the snapshots, and the errors of the newer
 // snapshots that it had to skip.
-func (r *Reader) LastCatalog(ctx context.Context, snapshots []Piece) (c savedCatalog, faults []error, err error) {
-	err = errNoCatalog
+func (r *Reader) LastCatalog(ctx context.Context, snapshots []Piece) (c SavedCatalog, faults []error, err error) {
+	err = ErrNoCatalog
 	for _, p := range slices.Backward(snapshots) {
 		c, err = r.ReadCatalog(ctx, p)
 		// Stop at a success, or at an error that an older snapshot would not avoid, such as a
 		// wrong key.
-		if !isPieceError(err) || errors.Is(err, ErrKey) {
+		if !IsPieceError(err) || errors.Is(err, ErrKey) {
 			break
 		}
 		faults = append(faults, err)
@@ -128,9 +128,9 @@ func (r *Reader) LastCatalog(ctx context.Context, snapshots []Piece) (c savedCat
 	return c, faults, err
 }
 
-// countSavedBy returns how many of the snapshots were saved by that time. The zero time stands for
+// CountSavedBy returns how many of the snapshots were saved by that time. The zero time stands for
 // now.
-func countSavedBy(snapshots []Piece, at time.Time) int {
+func CountSavedBy(snapshots []Piece, at time.Time) int {
 	return sort.Search(len(snapshots), func(i int) bool {
 		return !at.IsZero() && snapshots[i].Last > at.UnixMilli()
 	})
@@ -142,11 +142,11 @@ func MustBeStored(view *catalog.View, g *catalog.Group) bool {
 	return !g.Stage().IsSetAside() || (g.Stage() == stage.Kept && recordsTenures(view))
 }
 
-// isPermanentKeyspace reports whether g is a keyspace whose name is not a temporary one.
-func isPermanentKeyspace(g *catalog.Group) bool { return g.Stage() == stage.Live }
+// IsPermanentKeyspace reports whether g is a keyspace whose name is not a temporary one.
+func IsPermanentKeyspace(g *catalog.Group) bool { return g.Stage() == stage.Live }
 
-// mayPrecedeDeletion reports whether catalogs[i] may be the last that has some group.
-func mayPrecedeDeletion(catalogs []Piece, i int) bool {
+// MayPrecedeDeletion reports whether catalogs[i] may be the last that has some group.
+func MayPrecedeDeletion(catalogs []Piece, i int) bool {
 	// The mark in a key may be one catalog late (see deletionMark), so only the catalog after the
 	// next one shows that nothing was deleted.
 	return i+2 >= len(catalogs) || catalogs[i].Revision != catalogs[i+2].Revision

@@ -8,101 +8,101 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// chain is a base together with the changes that follow it without a hole.
-type chain struct {
-	base    Piece
-	changes []Piece
+// Chain is a base together with the changes that follow it without a hole.
+type Chain struct {
+	Base    Piece
+	Changes []Piece
 	// End has the index, the revision and the time that the chain reaches.
 	End records.Extent
-	// afterGap is the first piece beyond the end of the chain, or nil if there is none. The
+	// AfterGap is the first piece beyond the end of the chain, or nil if there is none. The
 	// commands between the two are missing.
-	afterGap *Piece
+	AfterGap *Piece
 }
 
-// chainFrom returns the longest chain that begins with base.
-func (history *History) chainFrom(base Piece) chain {
-	c := chain{base: base, End: base.Extent}
+// ChainFrom returns the longest chain that begins with base.
+func (history *History) ChainFrom(base Piece) Chain {
+	c := Chain{Base: base, End: base.Extent}
 	c.followChanges(history.OfKind(records.KindChanges))
 	c.accountForBases(history.OfKind(records.KindBase))
 	return c
 }
 
 // followChanges extends c with the changes, which are in log order, up to the first hole.
-func (c *chain) followChanges(changes []Piece) {
+func (c *Chain) followChanges(changes []Piece) {
 	for _, p := range changes {
 		if p.To <= c.End.To {
 			continue
 		}
 		if p.From > c.End.To {
-			c.afterGap = &p
+			c.AfterGap = &p
 			break
 		}
 		p.after = c.End.To
 		// If p is more than ordinarySkew older than the piece before it, the leader's clock has
 		// been set back. The chain's end then takes p's lower time. Otherwise one wrong time in the
 		// future would remain the chain's end, whatever follows.
-		if n := len(c.changes); n > 0 && p.Last < c.changes[n-1].Last-OrdinarySkew {
+		if n := len(c.Changes); n > 0 && p.Last < c.Changes[n-1].Last-OrdinarySkew {
 			c.End.Last = p.Last
 		}
-		c.changes = append(c.changes, p)
+		c.Changes = append(c.Changes, p)
 		c.End.To = p.To
 		c.End.Revision = max(c.End.Revision, p.Revision)
 		c.End.Last = max(c.End.Last, p.Last)
 	}
 }
 
-// accountForBases corrects c.afterGap and the time of the chain's end with the history's bases.
-func (c *chain) accountForBases(bases []Piece) {
+// accountForBases corrects c.AfterGap and the time of the chain's end with the history's bases.
+func (c *Chain) accountForBases(bases []Piece) {
 	lastBaseTime := c.End.Last
 	for _, p := range bases {
 		if p.To <= c.End.To {
 			lastBaseTime = max(lastBaseTime, p.Last)
-		} else if c.afterGap == nil || p.First < c.afterGap.First || p.To == c.afterGap.From {
-			// A base beyond the end of the chain also shows a gap. It becomes afterGap in
+		} else if c.AfterGap == nil || p.First < c.AfterGap.First || p.To == c.AfterGap.From {
+			// A base beyond the end of the chain also shows a gap. It becomes AfterGap in
 			// three cases:
 			//   - No piece after the gap is known yet.
 			//   - It is older than the known piece.
 			//   - The known piece continues right from this base. Its times may then be earlier
 			//     than the base's.
-			c.afterGap = &p
+			c.AfterGap = &p
 		}
 	}
 
 	// A base within the chain may have been taken long after the last change. It shows that the
 	// last state still held at that time, so the chain extends to it. Before a gap it proves
 	// nothing: the base may come from a replica that was cut off, and had missed later commands.
-	if c.afterGap == nil {
+	if c.AfterGap == nil {
 		c.End.Last = lastBaseTime
 	}
 }
 
 // Chains returns the longest chains of the history, oldest first. A gap separates each chain from
 // the next.
-func (history *History) Chains() (chains []chain) {
+func (history *History) Chains() (chains []Chain) {
 	for _, base := range history.OfKind(records.KindBase) {
 		if n := len(chains); n == 0 || base.To > chains[n-1].End.To {
-			chains = append(chains, history.chainFrom(base))
+			chains = append(chains, history.ChainFrom(base))
 		}
 	}
 	return chains
 }
 
-// newestChain returns the chain from the newest base, if there is one.
-func (history *History) newestChain() (chain, bool) {
+// NewestChain returns the chain from the newest base, if there is one.
+func (history *History) NewestChain() (Chain, bool) {
 	bases := history.OfKind(records.KindBase)
 	if len(bases) == 0 {
-		return chain{}, false
+		return Chain{}, false
 	}
-	return history.chainFrom(bases[len(bases)-1]), true
+	return history.ChainFrom(bases[len(bases)-1]), true
 }
 
-// stages divides the history into chains that each lead from one base to the next. They serve to
+// Stages divides the history into chains that each lead from one base to the next. They serve to
 // estimate the scratch space, since a verification holds only one stage there at a time.
-func (history *History) stages() (stages []chain) {
+func (history *History) Stages() (stages []Chain) {
 	bases := history.OfKind(records.KindBase)
 	changes := history.OfKind(records.KindChanges)
 	for i, base := range bases {
-		c, reached := chain{base: base}, base.To
+		c, reached := Chain{Base: base}, base.To
 		for _, p := range changes {
 			// Stop at a gap, or once the next base is reached.
 			if p.From > reached || (i+1 < len(bases) && reached >= bases[i+1].To) {
@@ -110,7 +110,7 @@ func (history *History) stages() (stages []chain) {
 			} else if p.To > reached {
 				// Pieces may overlap, so p.after notes the index after which p is needed.
 				p.after, reached = reached, p.To
-				c.changes = append(c.changes, p)
+				c.Changes = append(c.Changes, p)
 			}
 		}
 		c.End.To = reached
@@ -122,31 +122,31 @@ func (history *History) stages() (stages []chain) {
 	return stages
 }
 
-// gapError returns the error for a moment that lies in the gap after c.
-func (c *chain) gapError() error {
+// GapError returns the error for a moment that lies in the gap after c.
+func (c *Chain) GapError() error {
 	return fmt.Errorf(
 		"%w: nothing leads from revision %d at %s to the object %s of %s; objects are missing, or the backup was restarted, "+
 			"or the bucket was unreachable for too long",
 		ErrNoMoment,
 		c.End.Revision,
 		FormatTime(c.End.Last),
-		c.afterGap.Object.Key,
-		FormatTime(c.afterGap.First),
+		c.AfterGap.Object.Key,
+		FormatTime(c.AfterGap.First),
 	)
 }
 
-// piecesUpTo returns the pieces of c that a replay up to m needs. Those are the base, and the
+// PiecesUpTo returns the pieces of c that a replay up to m needs. Those are the base, and the
 // pieces of changes up to and including the first one that lies after m.
-func (c *chain) piecesUpTo(m Moment) []Piece {
-	changes := c.changes
+func (c *Chain) PiecesUpTo(m Moment) []Piece {
+	changes := c.Changes
 	if i := slices.IndexFunc(changes, m.precedes); i >= 0 {
 		changes = changes[:i+1]
 	}
-	return append([]Piece{c.base}, changes...)
+	return append([]Piece{c.Base}, changes...)
 }
 
-// piecesAfter returns those of a chain's changes that a replay still needs when it is at index.
-func piecesAfter(changes []Piece, index wire.Index) []Piece {
+// PiecesAfter returns those of a chain's changes that a replay still needs when it is at index.
+func PiecesAfter(changes []Piece, index wire.Index) []Piece {
 	rest := slices.DeleteFunc(slices.Clone(changes), func(p Piece) bool { return p.To <= index })
 	if len(rest) > 0 {
 		// The first piece may begin with commands that the replay has already applied.
@@ -155,7 +155,7 @@ func piecesAfter(changes []Piece, index wire.Index) []Piece {
 	return rest
 }
 
-func storedBytes(pieces []Piece) (n int64) {
+func StoredBytes(pieces []Piece) (n int64) {
 	for _, p := range pieces {
 		n += p.Size()
 	}

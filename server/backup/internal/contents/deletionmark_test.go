@@ -22,7 +22,7 @@ func TestCatalogsThatMayPrecedeADeletion(t *testing.T) {
 		}
 		var got []int
 		for i := range catalogs {
-			if mayPrecedeDeletion(catalogs, i) {
+			if MayPrecedeDeletion(catalogs, i) {
 				got = append(got, i)
 			}
 		}

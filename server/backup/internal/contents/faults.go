@@ -13,9 +13,9 @@ import (
 	"flotilla/server/backup/internal/storage"
 )
 
-// errGarbled says that a piece failed its checksum once, and passed when it was fetched again. The
+// ErrGarbled says that a piece failed its checksum once, and passed when it was fetched again. The
 // caller starts its read again.
-var errGarbled = errors.New("it was corrupted in transit")
+var ErrGarbled = errors.New("it was corrupted in transit")
 
 // PieceID identifies a piece, which is one stored part of a keyspace's backup. A piece is either a
 // whole object in the bucket, or one section of a pack. offset is the section's offset, or -1 for a
@@ -32,12 +32,12 @@ func (p *Piece) ID() PieceID {
 	return PieceID{p.Object.Key, -1}
 }
 
-// pieceError says that one piece is unusable, while the rest of the backup may be fine. A restore
+// PieceError says that one piece is unusable, while the rest of the backup may be fine. A restore
 // then looks for a way around that piece (see fallback).
 //
 // When the read of a piece fails, classify decides between three outcomes:
 //
-//   - A *pieceError, if the piece is damaged, does not belong to this backup (ErrForeign), or
+//   - A *PieceError, if the piece is damaged, does not belong to this backup (ErrForeign), or
 //     cannot be decrypted (ErrKey). It is also the outcome if the bucket delivers other objects but
 //     not this one.
 //   - A plain *ObjectError, if the object is missing or the backup mixes two histories (ErrMixed).
@@ -46,20 +46,20 @@ func (p *Piece) ID() PieceID {
 //
 // An object consists of sections, each with a checksum, and of an index that lists them. So the
 // damage can often be narrowed down to single sections.
-type pieceError struct {
+type PieceError struct {
 	error
-	piece PieceID
-	// bad lists the unusable sections of the piece, and intact lists the others. Each section is
+	Piece PieceID
+	// Bad lists the unusable sections of the piece, and intact lists the others. Each section is
 	// represented as a piece of its own. If the damage was not narrowed down, bad holds the
 	// whole piece.
-	bad, intact []Piece
+	Bad, Intact []Piece
 }
 
 // Unwrap returns the cause. That is an *ObjectError, except for a piece that could not be
 // downloaded.
-func (f *pieceError) Unwrap() error { return f.error }
+func (f *PieceError) Unwrap() error { return f.error }
 
-func isPieceError(err error) bool { return errors.As(err, new(*pieceError)) }
+func IsPieceError(err error) bool { return errors.As(err, new(*PieceError)) }
 
 // IsUnsound reports whether an error of a Reader is due to damaged or missing data in the backup.
 // Besides an unusable object, these cases count:
@@ -75,12 +75,12 @@ func IsUnsound(err error) bool {
 		errors.Is(err, records.ErrChanges)
 }
 
-// classify takes the error with which reading p has failed. It returns a *pieceError if the piece
+// Classify takes the error with which reading p has failed. It returns a *PieceError if the piece
 // itself is the cause, and another error otherwise.
-func (r *Reader) classify(ctx context.Context, p Piece, err error) error {
-	failure := &pieceError{error: &ObjectError{p.Object.Key, err}, piece: p.ID(), bad: []Piece{p}}
+func (r *Reader) Classify(ctx context.Context, p Piece, err error) error {
+	failure := &PieceError{error: &ObjectError{p.Object.Key, err}, Piece: p.ID(), Bad: []Piece{p}}
 	switch {
-	case isPieceError(err) || errors.As(err, new(*ObjectError)):
+	case IsPieceError(err) || errors.As(err, new(*ObjectError)):
 		// The error is already classified. It concerns another piece: a base (a full copy of the
 		// keyspace) that was read while p was being read.
 		return err
@@ -112,14 +112,14 @@ func (r *Reader) classify(ctx context.Context, p Piece, err error) error {
 func (r *Reader) bucketResponds(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, maxBackoff)
 	defer cancel()
-	_, err := r.fetch(ctx, r.marker.Key, 0, 1)
+	_, err := r.Fetch(ctx, r.marker.Key, 0, 1)
 	return err == nil || errors.Is(err, storage.ErrArchived)
 }
 
 // confirmDamage downloads a piece that seems damaged again, and compares the checksum of each
 // section. It returns failure with the sections sorted into failure.bad and failure.intact. If no
-// section is damaged, it returns errGarbled.
-func (r *Reader) confirmDamage(ctx context.Context, p Piece, failure *pieceError) (err error) {
+// section is damaged, it returns ErrGarbled.
+func (r *Reader) confirmDamage(ctx context.Context, p Piece, failure *PieceError) (err error) {
 	// Bypass the local cache of packs, whose copy may be the damaged one.
 	r.spool.forget(p.Object.Key)
 	r.tails.forget(p.Object)
@@ -137,22 +137,22 @@ func (r *Reader) confirmDamage(ctx context.Context, p Piece, failure *pieceError
 	case errors.Is(err, ErrDamaged):
 		return failure
 	case err != nil:
-		return r.classify(ctx, p, err)
-	case len(bad) == 0 && errors.Is(failure, errHole):
-		// The checksums are right, but commands are missing between two sections (errHole). Another
+		return r.Classify(ctx, p, err)
+	case len(bad) == 0 && errors.Is(failure, ErrHole):
+		// The checksums are right, but commands are missing between two sections (ErrHole). Another
 		// download would not change that.
 		return failure
 	case len(bad) == 0:
-		return fmt.Errorf("read %s: %w", p.Object.Key, errGarbled)
+		return fmt.Errorf("read %s: %w", p.Object.Key, ErrGarbled)
 	}
 
-	failure.bad = nil
+	failure.Bad = nil
 	for _, s := range sections {
 		part := Piece{Extent: s.Extent, Object: p.Object, Packed: &s}
 		if slices.ContainsFunc(bad, func(b records.LocatedSection) bool { return b.Offset == s.Offset }) {
-			failure.bad = append(failure.bad, part)
+			failure.Bad = append(failure.Bad, part)
 		} else {
-			failure.intact = append(failure.intact, part)
+			failure.Intact = append(failure.Intact, part)
 		}
 	}
 	return failure
@@ -192,9 +192,9 @@ func BadSectionsIn(stored io.Reader, sections []records.LocatedSection) (bad []r
 	return bad, nil
 }
 
-// errHole means that commands are missing between two sections of an object, although the checksums
+// ErrHole means that commands are missing between two sections of an object, although the checksums
 // of the sections are right.
-var errHole = fmt.Errorf("%w: it lacks the commands", ErrDamaged)
+var ErrHole = fmt.Errorf("%w: it lacks the commands", ErrDamaged)
 
 // ErrDiffers says that the commands in a backup do not lead to the state that the keyspace had.
 var ErrDiffers = errors.New("the hashes differ")

@@ -20,12 +20,12 @@ func TestLateBaseDoesNotReachIntoAGap(t *testing.T) {
 		{Kind: records.KindBase, To: 9, First: 900, Last: 900},
 	}}
 	for _, at := range []int64{500, 850} {
-		c, err := chooseChain([]*History{l}, Moment{Time: time.UnixMilli(at)})
+		c, err := ChooseChain([]*History{l}, Moment{Time: time.UnixMilli(at)})
 		if !errors.Is(err, ErrNoMoment) {
 			t.Errorf("at %d: the state at index %d, %v", at, c.End.To, err)
 		}
 	}
-	if end := l.spans()[0].To.UnixMilli(); end != 200 {
+	if end := l.Spans()[0].To.UnixMilli(); end != 200 {
 		t.Errorf("the first span ends at %d", end)
 	}
 }
@@ -38,7 +38,7 @@ func TestGapEndsAtABaseWhateverTheTimes(t *testing.T) {
 		{Kind: records.KindBase, To: 9, First: 900, Last: 900},
 		{Kind: records.KindChanges, From: 9, To: 12, First: 899, Last: 950},
 	}}
-	if beyond := l.Chains()[0].afterGap; beyond.Kind != records.KindBase {
+	if beyond := l.Chains()[0].AfterGap; beyond.Kind != records.KindBase {
 		t.Errorf("verify would report lost objects before %+v", beyond.Extent)
 	}
 }
@@ -52,15 +52,15 @@ func TestListedEndOfAReplacedKeyspaceCanBeRestored(t *testing.T) {
 		replaced,
 		{[]Piece{{Kind: records.KindBase, Group: 3, To: 1, First: 500, Last: 900}}},
 	}
-	c, err := chooseChain(histories, Moment{Time: replaced.spans()[0].To})
-	if err != nil || c.base.Group != 2 {
-		t.Errorf("the listed end leads to group %d: %v", c.base.Group, err)
+	c, err := ChooseChain(histories, Moment{Time: replaced.Spans()[0].To})
+	if err != nil || c.Base.Group != 2 {
+		t.Errorf("the listed end leads to group %d: %v", c.Base.Group, err)
 	}
 
 	for _, at := range []int64{509, 511} {
-		c, err := chooseChain(histories, Moment{Time: time.UnixMilli(at)})
+		c, err := ChooseChain(histories, Moment{Time: time.UnixMilli(at)})
 		if !errors.Is(err, ErrNoMoment) {
-			t.Fatalf("at %d, group %d stands in for its successor: %v", at, c.base.Group, err)
+			t.Fatalf("at %d, group %d stands in for its successor: %v", at, c.Base.Group, err)
 		}
 		if !strings.Contains(err.Error(), "--group 2 --as NEW") {
 			t.Errorf("at %d, the refusal does not offer the earlier keyspace: %v", at, err)

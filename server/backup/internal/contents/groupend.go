@@ -9,8 +9,8 @@ import (
 // GroupEnd is the end of one group's history in one timeline.
 type GroupEnd struct {
 	Last Piece
-	// nameOwner places the group among those of its name.
-	Owner nameOwner
+	// NameOwner places the group among those of its name.
+	Owner NameOwner
 	// Revision is the highest revision of all the group's pieces. deleted is true if the backup has
 	// recorded that the group was deleted.
 	Revision int64

@@ -17,13 +17,13 @@ import (
 //
 // A history (History) is all that the folder holds of one group under one name. It consists
 // of pieces, which all carry that name and group. A chain is a full copy (the base) with the
-// changes that follow it without a hole. If there are further pieces beyond a hole, chain.afterGap
+// changes that follow it without a hole. If there are further pieces beyond a hole, chain.AfterGap
 // is the first of them. A Moment is the point to restore to, and its zero value means the
 // latest state.
 
-// dropMixedNames finds the names that are mixed at or before the moment m. It returns an error for
+// DropMixedNames finds the names that are mixed at or before the moment m. It returns an error for
 // each of those names, and the histories of all other names.
-func (r *Reader) dropMixedNames(
+func (r *Reader) DropMixedNames(
 	ctx context.Context,
 	histories []*History,
 	m Moment,
@@ -34,7 +34,7 @@ func (r *Reader) dropMixedNames(
 		byName[history.Pieces[0].Name] = append(byName[history.Pieces[0].Name], history)
 	}
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
-		if some, err := r.unmixedUpTo(ctx, byName[name], m); err != nil {
+		if some, err := r.UnmixedUpTo(ctx, byName[name], m); err != nil {
 			faults[name] = err
 		} else {
 			intact = append(intact, some...)
@@ -43,13 +43,13 @@ func (r *Reader) dropMixedNames(
 	return intact, faults
 }
 
-// lostEnd returns an error if the history's newest chain has no gap, but ends before its watermark.
-func (a *Account) lostEnd(history *History) error {
-	c, found := history.newestChain()
-	if !found || c.afterGap != nil {
+// LostEnd returns an error if the history's newest chain has no gap, but ends before its watermark.
+func (a *Account) LostEnd(history *History) error {
+	c, found := history.NewestChain()
+	if !found || c.AfterGap != nil {
 		return nil
 	}
-	_, err := a.completeUntil(c)
+	_, err := a.CompleteUntil(c)
 	return err
 }
 

@@ -199,9 +199,9 @@ func pieceOf(timeline wire.ClusterID, id records.HistoryID, x records.InventoryE
 	return Piece{Extent: e, Object: bucket.Object{Key: e.Key(timeline), Size: x.Size}}
 }
 
-// put stores the inventory as a new part, and returns its key. It seals the part if the inventory
+// Put stores the inventory as a new part, and returns its key. It seals the part if the inventory
 // is complete. It deletes nothing.
-func (v *Inventory) put(ctx context.Context, b bucket.Bucket, timeline wire.ClusterID) (key string, err error) {
+func (v *Inventory) Put(ctx context.Context, b bucket.Bucket, timeline wire.ClusterID) (key string, err error) {
 	var stored records.InventoryPart
 	for id, entries := range v.Entries {
 		history := records.InventoryHistory{ID: id, Entries: entries, Disordered: v.disordered[id]}
@@ -243,7 +243,7 @@ func PutPart(
 
 // Store stores the inventory as a new part, and then deletes the parts that it replaces.
 func (v *Inventory) Store(ctx context.Context, b bucket.Bucket, timeline wire.ClusterID) error {
-	if _, err := v.put(ctx, b, timeline); err != nil {
+	if _, err := v.Put(ctx, b, timeline); err != nil {
 		return fmt.Errorf("store the inventory: %w", err)
 	}
 	return v.DeleteReplaced(ctx, b)
@@ -304,7 +304,7 @@ func (r *Reader) ReadInventory(ctx context.Context) (*Inventory, error) {
 		switch {
 		case err != nil:
 			return nil, err
-		case !slices.Equal(again, parts) || isTransient(readErr):
+		case !slices.Equal(again, parts) || IsTransient(readErr):
 			parts = again
 		case readErr != nil && !isFaultOfPart(readErr):
 			return nil, readErr
@@ -378,7 +378,7 @@ func (r *Reader) readParts(ctx context.Context, parts []bucket.Object) (*Invento
 // isFaultOfPart tells a part that cannot be used from an outage of the bucket. Only the first kind
 // may be replaced without being read, since that gives up what it proves.
 func isFaultOfPart(err error) bool {
-	isUnusable := isPieceError(err) || IsUnsound(err) || errors.Is(err, storage.ErrArchived)
+	isUnusable := IsPieceError(err) || IsUnsound(err) || errors.Is(err, storage.ErrArchived)
 	return isUnusable && !errors.Is(err, storage.ErrThrottled)
 }
 

@@ -27,8 +27,8 @@ type Piece struct {
 	// replay skips those that end at or before this index. They are not needed, and may be
 	// encrypted to another key.
 	after wire.Index
-	// unusable, if set, is the result of every attempt to read the piece (see withLost).
-	unusable error
+	// Unusable, if set, is the result of every attempt to read the piece (see withLost).
+	Unusable error
 	// Spare, unless it is zero, is a second object with the same catalog (see withSparesFolded).
 	Spare bucket.Object
 }
@@ -124,12 +124,12 @@ func TimeAt(ms int64) time.Time { return time.UnixMilli(ms).UTC() }
 // time as a Moment gets the same state.
 func FormatTime(ms int64) string { return TimeAt(ms).Format("2006-01-02T15:04:05.000Z07:00") }
 
-// chooseChain returns the chain that reaches m with the shortest replay. histories are those of one
+// ChooseChain returns the chain that reaches m with the shortest replay. histories are those of one
 // name, oldest first. It tries the newest history first, and in each history the newest base that
 // is not later than m.
-func chooseChain(histories []*History, m Moment) (chain, error) {
+func ChooseChain(histories []*History, m Moment) (Chain, error) {
 	for historyIndex, history := range slices.Backward(histories) {
-		c, found, err := history.chainTo(m)
+		c, found, err := history.ChainTo(m)
 		if found || err != nil {
 			return c, err
 		}
@@ -138,16 +138,16 @@ func chooseChain(histories []*History, m Moment) (chain, error) {
 		// wrong keyspace, so fail. The exception is a time that the user has copied from the list
 		// of an earlier history's spans.
 		if history.isMissingBaseFor(m) && !slices.ContainsFunc(histories[:historyIndex], m.isListedFor) {
-			return chain{}, fmt.Errorf("%w: the base snapshot for that time has expired, is missing, "+
+			return Chain{}, fmt.Errorf("%w: the base snapshot for that time has expired, is missing, "+
 				"or was not taken yet; it has %s%s",
-				ErrNoMoment, describeSpans([]*History{history}), offerEarlier(histories[:historyIndex], m))
+				ErrNoMoment, DescribeSpans([]*History{history}), offerEarlier(histories[:historyIndex], m))
 		}
 	}
 	if m.precedesAll(histories) {
-		return chain{}, fmt.Errorf("%w: %s is too early, so choose a later time: it has %s",
-			ErrNoMoment, FormatTime(m.Time.UnixMilli()), describeSpans(histories))
+		return Chain{}, fmt.Errorf("%w: %s is too early, so choose a later time: it has %s",
+			ErrNoMoment, FormatTime(m.Time.UnixMilli()), DescribeSpans(histories))
 	}
-	return chain{}, fmt.Errorf("%w: it has %s", ErrNoMoment, describeSpans(histories))
+	return Chain{}, fmt.Errorf("%w: it has %s", ErrNoMoment, DescribeSpans(histories))
 }
 
 // offerEarlier returns the end of a refusal, which says how to get m from the last of the earlier
@@ -157,31 +157,31 @@ func offerEarlier(earlier []*History, m Moment) string {
 	if len(earlier) == 0 {
 		return ""
 	}
-	c, found, _ := earlier[len(earlier)-1].chainTo(m)
+	c, found, _ := earlier[len(earlier)-1].ChainTo(m)
 	if !found {
 		return ""
 	}
 	return fmt.Sprintf("; if an earlier keyspace still had the name then, `keyspace restore` gives it with --group %d --as NEW",
-		c.base.Group)
+		c.Base.Group)
 }
 
 // precedesAll reports whether m is a time, and histories can restore only later ones.
 func (m Moment) precedesAll(histories []*History) bool {
 	var spans []Span
 	for _, history := range histories {
-		spans = append(spans, history.spans()...)
+		spans = append(spans, history.Spans()...)
 	}
 	reachesBack := func(s Span) bool { return !s.From.After(m.Time) }
 	return !m.Time.IsZero() && len(spans) > 0 && !slices.ContainsFunc(spans, reachesBack)
 }
 
-// chainTo returns the chain that reaches m from the newest possible base. If found is false and
+// ChainTo returns the chain that reaches m from the newest possible base. If found is false and
 // there is no error, this history does not have m, but an earlier one may. If m lies in a gap, the
 // error comes with the chain before that gap.
-func (history *History) chainTo(m Moment) (_ chain, found bool, _ error) {
+func (history *History) ChainTo(m Moment) (_ Chain, found bool, _ error) {
 	bases := history.OfKind(records.KindBase)
 	if len(bases) == 0 && m == (Moment{}) && len(history.OfKind(records.KindChanges)) > 0 {
-		return chain{}, false, fmt.Errorf("%w: the base snapshot that %s follows is missing",
+		return Chain{}, false, fmt.Errorf("%w: the base snapshot that %s follows is missing",
 			ErrNoMoment, history.OfKind(records.KindChanges)[0].Object.Key)
 	}
 
@@ -190,12 +190,12 @@ func (history *History) chainTo(m Moment) (_ chain, found bool, _ error) {
 		if base.IsAfter(m) {
 			continue
 		}
-		c := history.chainFrom(base)
+		c := history.ChainFrom(base)
 		if !byRevision {
 			// m is a time, or the latest state. If a gap follows the chain, the chain has neither
 			// the latest state nor a time after its end.
-			if c.afterGap != nil && (m.Time.IsZero() || m.Time.UnixMilli() > c.End.Last) {
-				return c, false, c.gapError()
+			if c.AfterGap != nil && (m.Time.IsZero() || m.Time.UnixMilli() > c.End.Last) {
+				return c, false, c.GapError()
 			}
 			return c, true, nil
 		}
@@ -203,18 +203,18 @@ func (history *History) chainTo(m Moment) (_ chain, found bool, _ error) {
 		// m means the state right after the command that created the revision. A base with that
 		// revision may also include later commands that created none. So prefer the chain from the
 		// base before it, if that reaches this far.
-		if base.Revision == m.Revision && i > 0 && history.chainFrom(bases[i-1]).End.To >= base.To {
+		if base.Revision == m.Revision && i > 0 && history.ChainFrom(bases[i-1]).End.To >= base.To {
 			continue
 		}
 		if c.End.Revision >= m.Revision {
 			return c, true, nil
 		}
-		if c.afterGap != nil {
-			return c, false, c.gapError()
+		if c.AfterGap != nil {
+			return c, false, c.GapError()
 		}
 		break // This history ends before the revision.
 	}
-	return chain{}, false, nil
+	return Chain{}, false, nil
 }
 
 // IsAfter reports whether p comes after m (see Moment.precedes).
@@ -237,7 +237,7 @@ func (m Moment) precedes(p Piece) bool {
 // even if another keyspace had the name by then. That happens because a keyspace that is replaced
 // applies its last command just after it has lost its name.
 func (m Moment) isListedFor(history *History) bool {
-	return slices.ContainsFunc(history.spans(), func(s Span) bool {
+	return slices.ContainsFunc(history.Spans(), func(s Span) bool {
 		return m.Time.Equal(s.From) || m.Time.Equal(s.To)
 	})
 }
@@ -286,22 +286,22 @@ type Span struct {
 	Bytes int64 `json:"bytes"`
 }
 
-// spans returns one Span for each chain.
-func (history *History) spans() (spans []Span) {
+// Spans returns one Span for each chain.
+func (history *History) Spans() (spans []Span) {
 	for _, c := range history.Chains() {
 		s := Span{
-			Name:         c.base.Name,
-			Group:        c.base.Group,
-			From:         TimeAt(c.base.Last),
+			Name:         c.Base.Name,
+			Group:        c.Base.Group,
+			From:         TimeAt(c.Base.Last),
 			To:           TimeAt(c.End.Last),
-			FromRevision: c.base.Revision,
+			FromRevision: c.Base.Revision,
 			ToRevision:   c.End.Revision,
-			Gap:          c.afterGap != nil,
+			Gap:          c.AfterGap != nil,
 			// A piece of records.KindEnded is a marker that the group was deleted.
 			Deleted: len(history.OfKind(records.KindEnded)) > 0,
 		}
 		for _, p := range history.Pieces {
-			if c.base.To <= p.To && p.To <= c.End.To && p.Kind != records.KindEnded {
+			if c.Base.To <= p.To && p.To <= c.End.To && p.Kind != records.KindEnded {
 				s.Bytes += p.Size()
 			}
 		}
@@ -317,11 +317,11 @@ func (p *Piece) Size() int64 {
 	return p.Object.Size
 }
 
-// describeSpans says in a few words what can be restored.
-func describeSpans(histories []*History) string {
+// DescribeSpans says in a few words what can be restored.
+func DescribeSpans(histories []*History) string {
 	var spans []Span
 	for _, history := range histories {
-		spans = append(spans, history.spans()...)
+		spans = append(spans, history.Spans()...)
 	}
 	if len(spans) == 0 {
 		return "nothing from which a keyspace of this name can be restored"
@@ -341,8 +341,8 @@ func compareIDs(a, b *History) int {
 	return cmp.Or(cmp.Compare(a.ID().Name, b.ID().Name), cmp.Compare(a.ID().Group, b.ID().Group))
 }
 
-// hasData reports whether the history has more than markers.
-func (history *History) hasData() bool {
+// HasData reports whether the history has more than markers.
+func (history *History) HasData() bool {
 	return slices.ContainsFunc(history.Pieces, func(p Piece) bool {
 		return p.Kind != records.KindEnded && p.Kind != records.KindBegan
 	})

@@ -35,7 +35,7 @@ func (r *Reader) CommandAtEnd(ctx context.Context, p Piece) StoredCommand {
 func (r *Reader) LastCommandOfSnapshot(ctx context.Context, p Piece) records.CommandID {
 	id, isEncrypted, err := r.ReadStanza(ctx, p)
 	if err == nil && !isEncrypted {
-		err = r.peek(ctx, p, func(content io.Reader) {
+		err = r.Peek(ctx, p, func(content io.Reader) {
 			id = records.ParentHashIn(content).LastCommand()
 		})
 	}
@@ -59,7 +59,7 @@ func (r *Reader) ReadStanza(ctx context.Context, p Piece) (id records.CommandID,
 		return id, false, nil
 	}
 
-	header, err := r.fetch(ctx, p.Object.Key, last.Offset, min(last.Length, records.LastCommandBytes))
+	header, err := r.Fetch(ctx, p.Object.Key, last.Offset, min(last.Length, records.LastCommandBytes))
 	if err != nil {
 		return id, true, err
 	}
@@ -74,7 +74,7 @@ func (r *Reader) HashAtEnd(ctx context.Context, p Piece) (hash records.ParentHas
 		// The piece is encrypted, and nodes have no private key, so the hash stays zero.
 	case p.Kind == records.KindBase:
 		// After an error the hash stays zero.
-		_ = r.peek(ctx, p, func(content io.Reader) { hash = records.ParentHashIn(content) })
+		_ = r.Peek(ctx, p, func(content io.Reader) { hash = records.ParentHashIn(content) })
 	case p.Kind == records.KindChanges:
 		// Skip the sections of the piece that end before its last entry.
 		p.after = p.To - 1
@@ -87,7 +87,7 @@ func (r *Reader) HashAtEnd(ctx context.Context, p Piece) (hash records.ParentHas
 
 // SnapshotState returns the index and the term of a snapshot, and whether they can be read.
 func (r *Reader) SnapshotState(ctx context.Context, p Piece) (state snapshotstream.State, read bool) {
-	_ = r.peek(ctx, p, func(content io.Reader) { // After an error, read stays false.
+	_ = r.Peek(ctx, p, func(content io.Reader) { // After an error, read stays false.
 		if d, err := snapshotstream.NewDecoder(content); err == nil {
 			state, read = d.Header().State, true
 		}

@@ -176,11 +176,11 @@ func (r *Reader) mayHaveBumped(ctx context.Context, history *History, prev, next
 	return reached > prev.To && prev.Last <= next.Last && (revisions.Long(prev.Revision) || !nearClock)
 }
 
-// unmixedUpTo checks the histories of one keyspace's name, and returns those that a restore to the
+// UnmixedUpTo checks the histories of one keyspace's name, and returns those that a restore to the
 // moment m can use. Normally it returns them unchanged, with an error if they mix two clusters. If
 // they do and m is given as a time, it drops the pieces after m and checks again. So a moment
 // before the second cluster began can still be restored.
-func (r *Reader) unmixedUpTo(
+func (r *Reader) UnmixedUpTo(
 	ctx context.Context,
 	histories []*History,
 	m Moment,

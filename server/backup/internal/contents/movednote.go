@@ -39,9 +39,9 @@ func FetchEarlier(ctx context.Context, b bucket.Bucket, o bucket.Object) ([]byte
 // Moved returns a warning if the backup has gone on at another location after the timeline that r
 // reads, and otherwise "".
 func (r *Reader) Moved(ctx context.Context) (warning string, _ error) {
-	notes, err := ReadMovedNotes(ctx, r.Bucket, r.found)
+	notes, err := ReadMovedNotes(ctx, r.Bucket, r.Found)
 	for _, key := range slices.Sorted(maps.Keys(notes)) {
-		if note := notes[key]; note.Left == r.found.Latest.Series {
+		if note := notes[key]; note.Left == r.Found.Latest.Series {
 			warning = fmt.Sprintf("the backup was moved away from here, so later writes may be at its next location: look with `%s`",
 				ops.MissingWrites{Moved: true, Timeline: note.Timeline.String(), Location: note.To, Endpoint: note.Endpoint}.Command())
 		}

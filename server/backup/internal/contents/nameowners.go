@@ -31,25 +31,25 @@ const maxTraced = 16
 type ownership int
 
 const (
-	formerOwner ownership = iota
-	presentOwner
-	// laterOwner has got the name after the catalog was saved.
-	laterOwner
+	FormerOwner ownership = iota
+	PresentOwner
+	// LaterOwner has got the name after the catalog was saved.
+	LaterOwner
 )
 
-// ownershipOf returns the standing of a history in view. Without a view, all stand alike.
-func ownershipOf(view *catalog.View, id records.HistoryID) ownership {
+// OwnershipOf returns the standing of a history in view. Without a view, all stand alike.
+func OwnershipOf(view *catalog.View, id records.HistoryID) ownership {
 	if view == nil || IsDeleted(view, id.Group) {
-		return formerOwner
+		return FormerOwner
 	}
 	g, known := view.FindGroup(id.Group)
 	switch {
 	case known && g.Name == id.Name:
-		return presentOwner
+		return PresentOwner
 	case !known || recovery.AwaitsName(view, id.Group):
-		return laterOwner
+		return LaterOwner
 	}
-	return formerOwner
+	return FormerOwner
 }
 
 // began returns the earliest time at which the history shows its group with the name. A history
@@ -62,8 +62,8 @@ func (history *History) began() int64 {
 	return began
 }
 
-// nameOwner is what decides the place of a history among those of its name.
-type nameOwner struct {
+// NameOwner is what decides the place of a history among those of its name.
+type NameOwner struct {
 	records.HistoryID
 	ownership ownership
 	// rank is that of its last row. It is 0 unless the owner was traced, and has lost the name at
@@ -75,12 +75,12 @@ type nameOwner struct {
 	began    int64
 }
 
-func NameOwnerOf(view *catalog.View, history *History) nameOwner {
-	return nameOwner{HistoryID: history.ID(), ownership: ownershipOf(view, history.ID()), began: history.began()}
+func NameOwnerOf(view *catalog.View, history *History) NameOwner {
+	return NameOwner{HistoryID: history.ID(), ownership: OwnershipOf(view, history.ID()), began: history.began()}
 }
 
 // CompareOwners orders owners by name, and then oldest first.
-func CompareOwners(a, b nameOwner) int {
+func CompareOwners(a, b NameOwner) int {
 	return cmp.Or(
 		cmp.Compare(a.Name, b.Name),
 		cmp.Compare(a.ownership, b.ownership),
@@ -93,11 +93,11 @@ func CompareOwners(a, b nameOwner) int {
 
 // SortByOwner sorts histories by name, and then in the order in which they have had it.
 func (a *Account) SortByOwner(ctx context.Context, histories []*History) error {
-	var owners []nameOwner
+	var owners []NameOwner
 	for _, history := range histories {
-		owners = append(owners, NameOwnerOf(a.newest.View, history))
+		owners = append(owners, NameOwnerOf(a.Newest.View, history))
 	}
-	if err := a.sortOwners(ctx, owners); err != nil {
+	if err := a.SortOwners(ctx, owners); err != nil {
 		return err
 	}
 
@@ -109,8 +109,8 @@ func (a *Account) SortByOwner(ctx context.Context, histories []*History) error {
 	return nil
 }
 
-// sortOwners sorts owners by name, and then oldest first.
-func (a *Account) sortOwners(ctx context.Context, owners []nameOwner) error {
+// SortOwners sorts owners by name, and then oldest first.
+func (a *Account) SortOwners(ctx context.Context, owners []NameOwner) error {
 	slices.SortFunc(owners, CompareOwners)
 	if !a.needsFormerOwners(owners) {
 		return nil
@@ -123,37 +123,37 @@ func (a *Account) sortOwners(ctx context.Context, owners []nameOwner) error {
 // needsFormerOwners reports whether the answer may depend on the order of the former ones among
 // the sorted owners. That takes a question about one name, whose present owner does not settle
 // it.
-func (a *Account) needsFormerOwners(owners []nameOwner) bool {
+func (a *Account) needsFormerOwners(owners []NameOwner) bool {
 	isAboutOneName := len(a.Names) == 1 && a.Names[0] != ""
-	if !isAboutOneName || a.newest.View == nil || len(owners) < 2 || owners[1].ownership != formerOwner {
+	if !isAboutOneName || a.Newest.View == nil || len(owners) < 2 || owners[1].ownership != FormerOwner {
 		return false
 	}
 	last := owners[len(owners)-1]
-	isLatest := a.moment == Moment{} && a.Need == NewestState
-	isOfLast := !a.moment.Time.IsZero() && last.began <= a.moment.Time.UnixMilli()
-	return last.ownership == formerOwner || !(isLatest || isOfLast)
+	isLatest := a.Moment == Moment{} && a.Need == NewestState
+	isOfLast := !a.Moment.Time.IsZero() && last.began <= a.Moment.Time.UnixMilli()
+	return last.ownership == FormerOwner || !(isLatest || isOfLast)
 }
 
 // traceFormerOwners sets the rank of the last former ones among the sorted owners of a name. If a
 // catalog that it needs is unusable, it sets none, and so leaves the order to the times.
-func (a *Account) traceFormerOwners(ctx context.Context, owners []nameOwner) error {
-	end := sort.Search(len(owners), func(i int) bool { return owners[i].ownership != formerOwner })
+func (a *Account) traceFormerOwners(ctx context.Context, owners []NameOwner) error {
+	end := sort.Search(len(owners), func(i int) bool { return owners[i].ownership != FormerOwner })
 	former := owners[max(end-maxTraced, 0):end]
-	if !a.hasTenures() {
+	if !a.HasTenures() {
 		return a.traceWithoutTenures(ctx, former)
 	}
 
 	ranks := map[wire.GroupID]uint64{}
 	for _, h := range former {
-		row, err := a.lastRow(ctx, h.HistoryID)
-		if isPieceError(err) {
+		row, err := a.LastRow(ctx, h.HistoryID)
+		if IsPieceError(err) {
 			return nil
 		} else if err != nil {
 			return err
 		}
-		ranks[h.Group] = max(ranks[h.Group], row.rank())
+		ranks[h.Group] = max(ranks[h.Group], row.Rank())
 		// No catalog need have the next owner, if that was deleted by force.
-		ranks[row.Last.Next] = max(ranks[row.Last.Next], row.rank()+min(row.Last.Order, 1))
+		ranks[row.Last.Next] = max(ranks[row.Last.Next], row.Rank()+min(row.Last.Order, 1))
 	}
 	for i := range former {
 		former[i].rank = ranks[former[i].Group]

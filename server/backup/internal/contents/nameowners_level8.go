@@ -20,13 +20,13 @@ import (
 
 // traceWithoutTenures sets lostName in the former owners of a name. If a catalog that it needs is
 // unusable, it sets none, and so leaves the order to the times.
-func (a *Account) traceWithoutTenures(ctx context.Context, former []nameOwner) error {
-	if err := a.listOlderSnapshots(ctx); err != nil {
+func (a *Account) traceWithoutTenures(ctx context.Context, former []NameOwner) error {
+	if err := a.ListOlderSnapshots(ctx); err != nil {
 		return err
 	}
 
 	// The searches meet the same catalogs, so note what each says of all the owners.
-	catalogs := a.usableCatalogs()
+	catalogs := a.UsableCatalogs()
 	rows := map[int][]nameOwnerRow{}
 	var failure error
 	rowsIn := func(i int) []nameOwnerRow {
@@ -41,12 +41,12 @@ func (a *Account) traceWithoutTenures(ctx context.Context, former []nameOwner) e
 	}
 	lostName, deletedAt := make([]int, len(former)), make([]int64, len(former))
 	for h := range former {
-		hasLostName := func(i int) bool { return rowsIn(i)[h].ownership == formerOwner }
+		hasLostName := func(i int) bool { return rowsIn(i)[h].ownership == FormerOwner }
 		lostName[h] = sort.Search(len(catalogs)-1, hasLostName)
 		deletedAt[h] = rowsIn(lostName[h])[h].deletedAt
 	}
 
-	if isPieceError(failure) {
+	if IsPieceError(failure) {
 		return nil
 	}
 	for h := range former {
@@ -64,7 +64,7 @@ type nameOwnerRow struct {
 }
 
 func nameOwnerRowOf(view *catalog.View, id records.HistoryID) nameOwnerRow {
-	row := nameOwnerRow{ownership: ownershipOf(view, id)}
+	row := nameOwnerRow{ownership: OwnershipOf(view, id)}
 	if view == nil {
 		return row
 	}
@@ -77,7 +77,7 @@ func nameOwnerRowOf(view *catalog.View, id records.HistoryID) nameOwnerRow {
 // orderWaitingDeletions lets the owners that have waited for the backup in the same catalog
 // exchange their beginnings, so that those are in the order of deletedAt. That has an element for
 // each owner.
-func orderWaitingDeletions(owners []nameOwner, deletedAt []int64) {
+func orderWaitingDeletions(owners []NameOwner, deletedAt []int64) {
 	byCatalog := map[int][]int{}
 	for h := range owners {
 		if deletedAt[h] != 0 {

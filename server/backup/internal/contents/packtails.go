@@ -143,7 +143,7 @@ func (r *Reader) readPackIndex(ctx context.Context, o bucket.Object) ([]records.
 	// for a long index that reaches into them.
 	var tail []byte
 	sections, err := records.ReadIndex(r.TimelineID, o.Size, func(offset, length int64) ([]byte, error) {
-		more, err := r.fetch(ctx, o.Key, offset, o.Size-int64(len(tail))-offset)
+		more, err := r.Fetch(ctx, o.Key, offset, o.Size-int64(len(tail))-offset)
 		if err != nil {
 			return nil, err
 		}

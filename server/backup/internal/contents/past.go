@@ -47,8 +47,8 @@ type Written struct {
 	// timeline has a later, empty keyspace of the same name, which a restore by name would find
 	// instead.
 	ended, hidden bool
-	// nameOwner places the group among those of its name.
-	owner nameOwner
+	// NameOwner places the group among those of its name.
+	owner NameOwner
 }
 
 // namesakes describes the keyspaces that have had the same name in one timeline, one after the
@@ -62,7 +62,7 @@ func (n namesakes) add(e records.Extent) {
 	w, known := n[e.Group]
 	w.Group = e.Group
 	if !known || e.First < w.owner.began {
-		w.owner = nameOwner{Name: e.Name, Group: e.Group, began: e.First}
+		w.owner = NameOwner{Name: e.Name, Group: e.Group, began: e.First}
 	}
 	w.Revision = max(w.Revision, e.Revision)
 	w.ended = w.ended || e.Kind == records.KindEnded
@@ -378,25 +378,25 @@ func (r *Reader) LastWritten(ctx context.Context, name string) (_ Written, found
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return Written{}, false, err
 	}
-	timelines, err := r.lineage(ctx)
+	timelines, err := r.Lineage(ctx)
 	if err != nil {
 		return Written{}, false, err
 	}
-	return r.lastWrittenIn(ctx, timelines, name)
+	return r.LastWrittenIn(ctx, timelines, name)
 }
 
-// lineage returns the timeline that r reads and all its predecessors, newest first.
-func (r *Reader) lineage(ctx context.Context) ([]wire.ClusterID, error) {
+// Lineage returns the timeline that r reads and all its predecessors, newest first.
+func (r *Reader) Lineage(ctx context.Context) ([]wire.ClusterID, error) {
 	all, err := FindTimelines(ctx, r.Bucket)
 	if err != nil {
 		return nil, err
 	}
-	return FindLineage(ctx, r.Bucket, all, r.found, r.found.Name(ctx, r.Bucket), 0)
+	return FindLineage(ctx, r.Bucket, all, r.Found, r.Found.Name(ctx, r.Bucket), 0)
 }
 
-// lastWrittenIn returns the last keyspace of a name that was written to, from the first of the
+// LastWrittenIn returns the last keyspace of a name that was written to, from the first of the
 // lives that has one.
-func (r *Reader) lastWrittenIn(ctx context.Context, timelines []wire.ClusterID, name string) (_ Written, found bool, _ error) {
+func (r *Reader) LastWrittenIn(ctx context.Context, timelines []wire.ClusterID, name string) (_ Written, found bool, _ error) {
 	written, err := NewPastSearch().Find(ctx, r.Bucket, timelines, []string{name}, func(string) bool {
 		return true
 	})

@@ -20,9 +20,9 @@ import (
 // than fetchesAtOnce, because the answers are small.
 const searchesAtOnce = 100
 
-// lookForChains returns the result of lookForObjects for each chain. If a listing fails, all
+// LookForChains returns the result of lookForObjects for each chain. If a listing fails, all
 // chains get that error.
-func lookForChains(ctx context.Context, b bucket.Bucket, chains []chain) []error {
+func LookForChains(ctx context.Context, b bucket.Bucket, chains []Chain) []error {
 	problems := make([]error, len(chains))
 	err := ListConcurrently(ctx, len(chains), searchesAtOnce, func(ctx context.Context, i int) error {
 		problems[i] = lookForObjects(ctx, b, chains[i])
@@ -38,9 +38,9 @@ func lookForChains(ctx context.Context, b bucket.Bucket, chains []chain) []error
 }
 
 // lookForObjects fails with bucket.ErrMissing if the bucket lacks an object of c.
-func lookForObjects(ctx context.Context, b bucket.Bucket, c chain) error {
+func lookForObjects(ctx context.Context, b bucket.Bucket, c Chain) error {
 	found := map[string]bool{}
-	for _, p := range c.piecesUpTo(Moment{}) {
+	for _, p := range c.PiecesUpTo(Moment{}) {
 		if p.Packed != nil {
 			continue // The packs have just been listed.
 		}
@@ -76,7 +76,7 @@ func listKeys(ctx context.Context, b bucket.Bucket, prefix string, found map[str
 
 // prefixAround returns a prefix of the key of p, which is one of the chain's changes. Two such
 // prefixes cover them all.
-func prefixAround(c chain, p Piece) string {
-	first, last := c.changes[0], c.changes[len(c.changes)-1]
+func prefixAround(c Chain, p Piece) string {
+	first, last := c.Changes[0], c.Changes[len(c.Changes)-1]
 	return changesPrefixes(path.Dir(p.Object.Key)+"/", p.From, p.From, last.From-first.From)[0]
 }

@@ -43,7 +43,7 @@ func (b *pagedBucket) List(ctx context.Context, prefix string) iter.Seq2[bucket.
 }
 
 // busyHistory returns a bucket with 48 changes for each day, and the chain of the last day.
-func busyHistory(days int, commandsPerObject wire.Index) (*pagedBucket, chain) {
+func busyHistory(days int, commandsPerObject wire.Index) (*pagedBucket, Chain) {
 	b := new(pagedBucket)
 	add := func(k records.Kind, from, to wire.Index) Piece {
 		e := records.Extent{Kind: k, Group: 7, Name: "a", From: from, To: to}
@@ -51,12 +51,12 @@ func busyHistory(days int, commandsPerObject wire.Index) (*pagedBucket, chain) {
 		b.keys = append(b.keys, key)
 		return Piece{Extent: e, Object: bucket.Object{Key: key}}
 	}
-	var c chain
+	var c Chain
 	index := wire.Index(1)
 	for range days {
-		c = chain{base: add(records.KindBase, 0, index)}
+		c = Chain{Base: add(records.KindBase, 0, index)}
 		for range 48 {
-			c.changes = append(c.changes, add(records.KindChanges, index, index+commandsPerObject))
+			c.Changes = append(c.Changes, add(records.KindChanges, index, index+commandsPerObject))
 			index += commandsPerObject
 		}
 	}
@@ -80,7 +80,7 @@ func TestLookingForObjectsTakesSecondsAtAnyAge(t *testing.T) {
 
 		b, c := busyHistory(21, 1000)
 		began := time.Now()
-		problems := lookForChains(t.Context(), b, slices.Repeat([]chain{c}, 1000))
+		problems := LookForChains(t.Context(), b, slices.Repeat([]Chain{c}, 1000))
 		testenv.Must(t, errors.Join(problems...))
 		if took := time.Since(began); took > 3*time.Second {
 			t.Errorf("1,000 keyspaces take %v", took)

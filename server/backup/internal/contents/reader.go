@@ -29,7 +29,7 @@ const (
 	// A read starts again up to rereads times if an object has vanished since it was listed. That
 	// happens when a node moves the object's content elsewhere meanwhile (see Reader).
 	rereads     = 3
-	rereadDelay = 200 * time.Millisecond
+	RereadDelay = 200 * time.Millisecond
 	// maxPackListings bounds how often the packs are listed again while they keep vanishing.
 	maxPackListings = 16
 )
@@ -64,14 +64,14 @@ type Source struct {
 //  2. readPieces downloads and decodes the pieces that the caller has chosen from a history.
 type Reader struct {
 	Bucket bucket.Bucket
-	// found is the history of the cluster that is read. timelineID is its id, which appears in
+	// Found is the history of the cluster that is read. timelineID is its id, which appears in
 	// the keys and in the objects. marker is the object with the cluster's name, which is fetched
 	// to test whether the bucket responds.
-	found      FoundTimeline
+	Found      FoundTimeline
 	TimelineID wire.ClusterID
 	marker     bucket.Object
 	Identities []age.Identity
-	url        string
+	URL        string
 	// Packs has the sections of the packs that were listed last, by key. unreadable has an error
 	// for each pack whose index is damaged, belongs to another cluster, or cannot be downloaded.
 	// spool, unless nil, caches whole packs in a temporary file.
@@ -80,10 +80,10 @@ type Reader struct {
 	spool      *spool
 	// tails, unless nil, has what was downloaded to read those indexes.
 	tails *packTails
-	// SortedUpTo is where the last listing of the packs began. With ignoresSortedUpTo, all packs
+	// SortedUpTo is where the last listing of the packs began. With IgnoresSortedUpTo, all packs
 	// are listed.
 	SortedUpTo        records.SortedUpTo
-	ignoresSortedUpTo bool
+	IgnoresSortedUpTo bool
 	// recordedEnds are the watermarks that were read last. A history that falls short of its own is
 	// looked for below the floor too.
 	recordedEnds Watermarks
@@ -106,7 +106,7 @@ func (r *Reader) SetProgress(w io.Writer) { r.onRead = w }
 
 // Open finds a cluster's backup. The Reader must be closed.
 func Open(ctx context.Context, s Source) (_ *Reader, err error) {
-	r := &Reader{url: s.URL, tails: &packTails{dir: s.TempDir}}
+	r := &Reader{URL: s.URL, tails: &packTails{dir: s.TempDir}}
 	for _, file := range s.IdentityFiles {
 		identities, err := readIdentities(file)
 		if err != nil {
@@ -129,9 +129,9 @@ func Open(ctx context.Context, s Source) (_ *Reader, err error) {
 }
 
 func (r *Reader) findCluster(ctx context.Context, s Source) (err error) {
-	r.found, err = ChooseTimeline(ctx, r.Bucket, s)
-	r.TimelineID = r.found.ID
-	r.marker = r.found.nameObject
+	r.Found, err = ChooseTimeline(ctx, r.Bucket, s)
+	r.TimelineID = r.Found.ID
+	r.marker = r.Found.nameObject
 	return err
 }
 
@@ -146,18 +146,18 @@ func (r *Reader) Close() {
 func (r *Reader) Twin() *Reader {
 	return &Reader{
 		Bucket:     r.Bucket,
-		found:      r.found,
+		Found:      r.Found,
 		TimelineID: r.TimelineID,
 		marker:     r.marker,
 		Identities: r.Identities,
-		url:        r.url,
+		URL:        r.URL,
 		Packs:      r.Packs, // The map is replaced, and never changed, once it is filled.
 		tails:      r.tails,
 	}
 }
 
 // Cluster returns the id of the cluster whose backup this is.
-func (r *Reader) Cluster() wire.ClusterID { return r.found.Cluster }
+func (r *Reader) Cluster() wire.ClusterID { return r.Found.Cluster }
 
 // Timeline returns the id of the timeline that is read, in hexadecimal.
 func (r *Reader) Timeline() string { return r.TimelineID.String() }
@@ -314,27 +314,28 @@ func (r *Reader) UnreadableSince(ms int64) error {
 	return nil
 }
 
-func (r *Reader) fetch(ctx context.Context, key string, offset, length int64) ([]byte, error) {
+func (r *Reader) Fetch(ctx context.Context, key string, offset, length int64) ([]byte, error) {
 	return Fetch(ctx, r.Bucket, key, offset, length)
 }
 
 // IndexOf downloads the index of an object, and returns the sections that it lists.
 func (r *Reader) IndexOf(ctx context.Context, o bucket.Object) ([]records.LocatedSection, error) {
 	return records.ReadIndex(r.TimelineID, o.Size, func(offset, length int64) ([]byte, error) {
-		return r.fetch(ctx, o.Key, offset, length)
+		return r.Fetch(ctx, o.Key, offset, length)
 	})
 }
 
-// openedPiece is a piece that is ready to be read. stored has the bytes of its sections, or is nil
+// OpenedPiece is a piece that is ready to be read. stored has the bytes of its sections, or is nil
 // if the piece is too large to hold and must be streamed.
-type openedPiece struct {
+type OpenedPiece struct {
 	sections []records.LocatedSection
-	stored   []byte
+	Stored   []byte
 	err      error
 }
 
-// open finds the sections of a piece, and downloads the piece unless it is larger than maxFetched.
-func (r *Reader) open(ctx context.Context, p Piece) (o openedPiece) {
+// OpenPiece finds the sections of a piece, and downloads the piece unless it is larger than
+// maxFetched.
+func (r *Reader) OpenPiece(ctx context.Context, p Piece) (o OpenedPiece) {
 	switch {
 	case p.Packed != nil:
 		// The piece is one section of a pack, whose index has been read already.
@@ -342,9 +343,9 @@ func (r *Reader) open(ctx context.Context, p Piece) (o openedPiece) {
 		if p.Size() > maxFetched {
 			return o
 		}
-		o.stored = r.spool.section(ctx, r.Bucket, p.Object, p.Packed)
-		if o.stored == nil {
-			o.stored, o.err = r.tails.fetch(ctx, r.Bucket, p.Object, p.Packed.Offset, p.Packed.Length)
+		o.Stored = r.spool.section(ctx, r.Bucket, p.Object, p.Packed)
+		if o.Stored == nil {
+			o.Stored, o.err = r.tails.fetch(ctx, r.Bucket, p.Object, p.Packed.Offset, p.Packed.Length)
 		}
 		return o
 	case p.Size() > maxFetched || p.Size() == 0:
@@ -352,10 +353,10 @@ func (r *Reader) open(ctx context.Context, p Piece) (o openedPiece) {
 		o.sections, o.err = r.IndexOf(ctx, p.Object)
 	default:
 		// The piece is a small object. Download it, and read its index from memory.
-		o.stored, o.err = r.fetch(ctx, p.Object.Key, 0, p.Size())
+		o.Stored, o.err = r.Fetch(ctx, p.Object.Key, 0, p.Size())
 		if o.err == nil {
 			o.sections, o.err = records.ReadIndex(r.TimelineID, p.Size(), func(offset, length int64) ([]byte, error) {
-				return o.stored[offset:][:length], nil
+				return o.Stored[offset:][:length], nil
 			})
 		}
 	}
@@ -380,55 +381,55 @@ func (r *Reader) ReadPieces(ctx context.Context, pieces []Piece, use func(record
 	defer cancel()
 
 	// opened[i] delivers piece i. The list has an element for each download that has been started.
-	opened := make([]<-chan openedPiece, 0, len(pieces))
+	opened := make([]<-chan OpenedPiece, 0, len(pieces))
 	for i, p := range pieces {
-		if p.unusable != nil {
-			return p.unusable
+		if p.Unusable != nil {
+			return p.Unusable
 		}
 		for len(opened) < min(i+FetchesAtOnce, len(pieces)) {
 			next := pieces[len(opened)]
 			opened = append(opened, r.prefetch(ctx, &fetching, next))
 		}
-		err := r.readPiece(ctx, p, <-opened[i], use)
+		err := r.ReadOpened(ctx, p, <-opened[i], use)
 		if err == ErrStopReading {
 			return nil
 		}
 		if err != nil {
-			return r.classify(ctx, p, err)
+			return r.Classify(ctx, p, err)
 		}
 	}
 	return nil
 }
 
 // prefetch opens p in a goroutine of fetching, and returns a channel that delivers the result.
-func (r *Reader) prefetch(ctx context.Context, fetching *sync.WaitGroup, p Piece) <-chan openedPiece {
-	result := make(chan openedPiece, 1)
+func (r *Reader) prefetch(ctx context.Context, fetching *sync.WaitGroup, p Piece) <-chan OpenedPiece {
+	result := make(chan OpenedPiece, 1)
 	fetching.Go(func() {
 		err := guard.Catch(func() error {
-			result <- r.open(ctx, p)
+			result <- r.OpenPiece(ctx, p)
 			return nil
 		})
 		if err != nil {
-			result <- openedPiece{err: err}
+			result <- OpenedPiece{err: err}
 		}
 	})
 	return result
 }
 
-// readPiece decodes the sections of p, which was opened as o, and passes their content to use.
-func (r *Reader) readPiece(
+// ReadOpened decodes the sections of p, which was opened as o, and passes their content to use.
+func (r *Reader) ReadOpened(
 	ctx context.Context,
 	p Piece,
-	o openedPiece,
+	o OpenedPiece,
 	use func(records.Extent, io.Reader) error,
 ) error {
 	if o.err != nil {
 		return o.err
 	}
-	var stored io.Reader = bytes.NewReader(o.stored)
+	var stored io.Reader = bytes.NewReader(o.Stored)
 	first := o.sections[0]
 	last := o.sections[len(o.sections)-1]
-	if o.stored == nil {
+	if o.Stored == nil {
 		length := last.Offset + last.Length - first.Offset
 		body, err := r.Bucket.Get(ctx, p.Object.Key, first.Offset, length)
 		if err != nil {
@@ -460,25 +461,25 @@ func (r *Reader) readPiece(
 	return nil
 }
 
-// reread calls do, and repeats it up to rereads times while it fails because an object has vanished
+// Reread calls do, and repeats it up to rereads times while it fails because an object has vanished
 // since it was listed, or was garbled in transit.
-func reread(ctx context.Context, do func() error) error {
+func Reread(ctx context.Context, do func() error) error {
 	for tries := 0; ; tries++ {
-		if err := do(); !isTransient(err) || tries == rereads || syncutil.Sleep(ctx, rereadDelay) != nil {
+		if err := do(); !IsTransient(err) || tries == rereads || syncutil.Sleep(ctx, RereadDelay) != nil {
 			return err
 		}
 	}
 }
 
-// isTransient reports whether a new listing and read may avoid err: an object has vanished since it
+// IsTransient reports whether a new listing and read may avoid err: an object has vanished since it
 // was listed, or was garbled in transit.
-func isTransient(err error) bool {
-	return errors.Is(err, bucket.ErrMissing) || errors.Is(err, errGarbled)
+func IsTransient(err error) bool {
+	return errors.Is(err, bucket.ErrMissing) || errors.Is(err, ErrGarbled)
 }
 
-// peek passes the beginning of a piece's content to use. The content is not verified, because the
+// Peek passes the beginning of a piece's content to use. The content is not verified, because the
 // checksum covers the whole piece.
-func (r *Reader) peek(ctx context.Context, p Piece, use func(io.Reader)) error {
+func (r *Reader) Peek(ctx context.Context, p Piece, use func(io.Reader)) error {
 	err := r.ReadPieces(ctx, []Piece{p}, func(_ records.Extent, content io.Reader) error {
 		use(content)
 		// Stop the download. This error is filtered out below.

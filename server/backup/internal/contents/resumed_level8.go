@@ -12,11 +12,11 @@ import (
 // (catalog.Group.WasResumed), where it gets a new base. So its group has two histories, and the
 // first ends although the group goes on.
 
-// laterName returns the name under which the group of a history has gone on, or "". The catalog
+// LaterName returns the name under which the group of a history has gone on, or "". The catalog
 // knows that while the keyspace is live, and the inventory once an audit has seen it.
-func (a *Account) laterName(id records.HistoryID) string {
-	if a.newest.View != nil {
-		if g, _ := a.newest.FindGroup(id.Group); g.WasResumed() && g.Name != id.Name {
+func (a *Account) LaterName(id records.HistoryID) string {
+	if a.Newest.View != nil {
+		if g, _ := a.Newest.FindGroup(id.Group); g.WasResumed() && g.Name != id.Name {
 			return g.Name
 		}
 	}
@@ -29,11 +29,11 @@ func (a *Account) laterName(id records.HistoryID) string {
 	return ""
 }
 
-// completeUntil is watermarks.completeUntil. A watermark is that of a group, so it says nothing of
+// CompleteUntil is watermarks.completeUntil. A watermark is that of a group, so it says nothing of
 // a history after which the group has gone on.
-func (a *Account) completeUntil(c chain) (time.Time, error) {
-	id := records.HistoryID{Name: c.base.Name, Group: c.base.Group}
-	if a.laterName(id) == "" {
+func (a *Account) CompleteUntil(c Chain) (time.Time, error) {
+	id := records.HistoryID{Name: c.Base.Name, Group: c.Base.Group}
+	if a.LaterName(id) == "" {
 		return a.Marks.completeUntil(c)
 	}
 	own := Watermarks{id.Group: {Group: id.Group, To: a.Recorded.End(id)}}

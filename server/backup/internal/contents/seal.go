@@ -48,7 +48,7 @@ func noteLastPart(ctx context.Context, b bucket.Bucket, timeline wire.ClusterID,
 // readLastPart returns the time that noteLastPart has stored. It returns 0 if there is none, as in
 // a backup of version 0.6, or if it cannot be read.
 func (r *Reader) readLastPart(ctx context.Context) int64 {
-	text, _ := r.fetch(ctx, records.LastPartKey(r.TimelineID), 0, records.LastPartDigits)
+	text, _ := r.Fetch(ctx, records.LastPartKey(r.TimelineID), 0, records.LastPartDigits)
 	return records.DecodeLastPart(text)
 }
 

@@ -28,7 +28,7 @@ func PauseIn(ctx context.Context) func() error {
 // the heartbeat has advanced or lapsed. isOwn says whether the present beat is that of the caller's
 // cluster, which does not count. It is exported for flotilla's own packages.
 func (r *Reader) HasWriter(ctx context.Context, isOwn func() (bool, error)) (bool, error) {
-	keys, epoch := HeartbeatKeys{WithoutRetries(r.Bucket), r.Cluster(), r.url}, time.Now()
+	keys, epoch := HeartbeatKeys{WithoutRetries(r.Bucket), r.Cluster(), r.URL}, time.Now()
 	var seen Sighting
 	look := func() (heartbeat.Watch, error) {
 		began := time.Now()

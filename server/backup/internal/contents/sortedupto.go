@@ -79,10 +79,10 @@ func (v *Inventory) SortedEnds(view *catalog.View, keep time.Duration) (ends []r
 }
 
 // ListUnsortedPacks returns the packs from the floor on, and notes that floor in r. It returns all
-// packs once r.ignoresSortedUpTo is set.
+// packs once r.IgnoresSortedUpTo is set.
 func (r *Reader) ListUnsortedPacks(ctx context.Context) ([]bucket.Object, error) {
 	r.SortedUpTo = records.SortedUpTo{}
-	if !r.ignoresSortedUpTo {
+	if !r.IgnoresSortedUpTo {
 		r.SortedUpTo = ReadSortedUpTo(ctx, r.Bucket, r.TimelineID)
 	}
 	return ListPacksFrom(ctx, r.Bucket, r.TimelineID, r.SortedUpTo.Sorted)
@@ -122,12 +122,12 @@ func (c *sortedUpToCheck) complete(ctx context.Context, id records.HistoryID, hi
 	if !expected {
 		return nil
 	}
-	if newest, found := history.newestChain(); found && newest.End.To >= end {
+	if newest, found := history.NewestChain(); found && newest.End.To >= end {
 		return nil
 	}
 
 	if c.below == nil {
-		c.reader.ignoresSortedUpTo = true
+		c.reader.IgnoresSortedUpTo = true
 		packs, err := c.reader.ReadPacks(ctx)
 		if err != nil {
 			return err
@@ -146,14 +146,14 @@ func (c *sortedUpToCheck) complete(ctx context.Context, id records.HistoryID, hi
 // seen. If its first pack was lost before the sorting and then put back, the floor has no end for
 // it, and only the catalog tells its name.
 func (a *Account) mayMissSortedPacks() bool {
-	if a.Reader.SortedUpTo.Sorted == 0 || a.newest.View == nil {
+	if a.Reader.SortedUpTo.Sorted == 0 || a.Newest.View == nil {
 		return false
 	}
 	known := a.ByID()
-	for g := range a.newest.Live() {
+	for g := range a.Newest.Live() {
 		history := known[records.HistoryID{Name: g.Name, Group: g.ID}]
 		_, wasShipped := a.Marks[g.ID]
-		if wasShipped && isPermanentKeyspace(g) && a.selects(g.Name) && (history == nil || !history.hasData()) {
+		if wasShipped && IsPermanentKeyspace(g) && a.Selects(g.Name) && (history == nil || !history.HasData()) {
 			return true
 		}
 	}

@@ -21,82 +21,82 @@ import (
 // maxParsed bounds account.parsed. It is more than the depth of a search.
 const maxParsed = 24
 
-// savedRow is the last saved row of a group under one name.
-type savedRow struct {
+// SavedRow is the last saved row of a group under one name.
+type SavedRow struct {
 	// Group is zero if no catalog has the group with that name.
 	catalog.Group
-	// in is the catalog with the row, or else the last one before the group was gone. next is the
+	// In is the catalog with the row, or else the last one before the group was gone. next is the
 	// first in which it is gone, and is zero if it is not.
-	in, next savedCatalog
+	In, Next SavedCatalog
 	// isGoneInAll says that the group was gone before the first catalog. in is the newest then.
 	isGoneInAll bool
 }
 
-// hasTenures reports whether the cluster had upgrade level 9 when it last saved its catalog.
-func (a *Account) hasTenures() bool {
-	return a.newest.View != nil && recordsTenures(a.newest.View)
+// HasTenures reports whether the cluster had upgrade level 9 when it last saved its catalog.
+func (a *Account) HasTenures() bool {
+	return a.Newest.View != nil && recordsTenures(a.Newest.View)
 }
 
-// usableCatalogs returns the catalogs up to a.newest.
-func (a *Account) usableCatalogs() []Piece { return a.Catalogs[:len(a.Catalogs)-len(a.skipped)] }
+// UsableCatalogs returns the catalogs up to a.newest.
+func (a *Account) UsableCatalogs() []Piece { return a.Catalogs[:len(a.Catalogs)-len(a.Skipped)] }
 
-// lastRow returns the last saved row of a owner. a.newest must be set.
-func (a *Account) lastRow(ctx context.Context, id records.HistoryID) (row savedRow, err error) {
-	isGone := func(c savedCatalog) bool {
+// LastRow returns the last saved row of a owner. a.newest must be set.
+func (a *Account) LastRow(ctx context.Context, id records.HistoryID) (row SavedRow, err error) {
+	isGone := func(c SavedCatalog) bool {
 		g, _ := c.FindGroup(id.Group)
 		return IsDeleted(c.View, id.Group) || (g.WasResumed() && g.Name != id.Name)
 	}
-	row.in = a.newest
-	if isGone(a.newest) {
-		if err := a.listOlderSnapshots(ctx); err != nil {
-			return savedRow{}, err
+	row.In = a.Newest
+	if isGone(a.Newest) {
+		if err := a.ListOlderSnapshots(ctx); err != nil {
+			return SavedRow{}, err
 		}
-		row.in, row.next, err = a.catalogsAround(ctx, a.usableCatalogs(), a.newest, isGone)
+		row.In, row.Next, err = a.CatalogsAround(ctx, a.UsableCatalogs(), a.Newest, isGone)
 		if err != nil {
-			return savedRow{}, err
+			return SavedRow{}, err
 		}
 	}
-	row.isGoneInAll = isGone(row.in)
-	if g, _ := row.in.FindGroup(id.Group); g.OwnName() == id.Name && !row.isGoneInAll {
+	row.isGoneInAll = isGone(row.In)
+	if g, _ := row.In.FindGroup(id.Group); g.OwnName() == id.Name && !row.isGoneInAll {
 		row.Group = g
 	}
 	return row, nil
 }
 
-// rank orders the owners of a name. It is 0 for one that has lost the name below upgrade level 9.
+// Rank orders the owners of a name. It is 0 for one that has lost the name below upgrade level 9.
 //
 // A tenure's Order is a version of the topology. Without one, the owner has lost the name after
 // its last catalog, and so after any tenure that had ended there, and before any other. Doubling
 // the versions leaves room for that.
-func (r *savedRow) rank() uint64 {
+func (r *SavedRow) Rank() uint64 {
 	switch {
 	case r.Last.Order != 0:
 		return 2 * r.Last.Order
-	case r.Stage().HasLostName() || !recordsTenures(r.in.View) || r.isGoneInAll:
+	case r.Stage().HasLostName() || !recordsTenures(r.In.View) || r.isGoneInAll:
 		return 0
 	}
-	return 2*r.in.Topology.Version + 1
+	return 2*r.In.Topology.Version + 1
 }
 
-// hasNameStill reports whether the keyspace is live in the newest catalog.
-func (r *savedRow) hasNameStill() bool { return r.Stage() == stage.Live && r.next.View == nil }
+// HasNameStill reports whether the keyspace is live in the newest catalog.
+func (r *SavedRow) HasNameStill() bool { return r.Stage() == stage.Live && r.Next.View == nil }
 
-// hasAccess reports whether the row says whom the keyspace has admitted, at upgrade level 9.
-func (r *savedRow) hasAccess() bool {
-	return r.Last.Order != 0 || (r.Stage() == stage.Live && recordsTenures(r.in.View))
+// HasAccess reports whether the row says whom the keyspace has admitted, at upgrade level 9.
+func (r *SavedRow) HasAccess() bool {
+	return r.Last.Order != 0 || (r.Stage() == stage.Live && recordsTenures(r.In.View))
 }
 
-// asItWas returns the row as it was under its own name, and a catalog with that row in place of any
+// AsItWas returns the row as it was under its own name, and a catalog with that row in place of any
 // other keyspace of the name.
-func (r *savedRow) asItWas() (*catalog.View, catalog.Group) {
+func (r *SavedRow) AsItWas() (*catalog.View, catalog.Group) {
 	g := r.Group
 	if !g.Stage().HasLostName() {
-		return r.in.View, g
+		return r.In.View, g
 	}
 	g.Name, g.Access = g.FormerName, g.Last.Access
 	g.FormerName, g.Until, g.Last = "", 0, catalog.Tenure{}
 
-	view := *r.in.View
+	view := *r.In.View
 	view.Groups = slices.Clone(view.Groups)
 	for i := range view.Groups {
 		if other := &view.Groups[i]; other.ID == g.ID {
@@ -108,9 +108,9 @@ func (r *savedRow) asItWas() (*catalog.View, catalog.Group) {
 	return &view, g
 }
 
-// readOlderCatalog is readCatalog for a search. The caller must not change the result.
-func (a *Account) readOlderCatalog(ctx context.Context, p Piece) (savedCatalog, error) {
-	if c, found := a.parsed[p.ID()]; found && p.unusable == nil {
+// ReadOlderCatalog is readCatalog for a search. The caller must not change the result.
+func (a *Account) ReadOlderCatalog(ctx context.Context, p Piece) (SavedCatalog, error) {
+	if c, found := a.parsed[p.ID()]; found && p.Unusable == nil {
 		return c, nil
 	}
 	c, err := a.Reader.ReadCatalog(ctx, p)
@@ -118,29 +118,29 @@ func (a *Account) readOlderCatalog(ctx context.Context, p Piece) (savedCatalog, 
 		return c, err
 	}
 	if a.parsed == nil || len(a.parsed) >= maxParsed {
-		a.parsed = map[PieceID]savedCatalog{}
+		a.parsed = map[PieceID]SavedCatalog{}
 	}
 	a.parsed[p.ID()] = c
 	return c, nil
 }
 
-// catalogsAround returns the last of the catalogs for which isGone is false, or newest if there is
+// CatalogsAround returns the last of the catalogs for which isGone is false, or newest if there is
 // none, and the first for which it is true. newest is the content of the last catalog, and isGone
 // is true for it.
 //
 // The search is binary. It treats an unreadable catalog as one that still has the keyspace, and
 // fails only if no later catalog turns out to have it.
-func (a *Account) catalogsAround(
+func (a *Account) CatalogsAround(
 	ctx context.Context,
 	catalogs []Piece,
-	newest savedCatalog,
-	isGone func(savedCatalog) bool,
-) (last, next savedCatalog, lastErr error) {
+	newest SavedCatalog,
+	isGone func(SavedCatalog) bool,
+) (last, next SavedCatalog, lastErr error) {
 	last, next = newest, newest
 	// The search goes on among the later catalogs after each false, and among the earlier ones
 	// after each true. So the two that are kept here end up as neighbours.
 	sort.Search(len(catalogs)-1, func(i int) bool {
-		c, err := a.readOlderCatalog(ctx, catalogs[i])
+		c, err := a.ReadOlderCatalog(ctx, catalogs[i])
 		if err == nil && isGone(c) {
 			next = c
 			return true

@@ -43,10 +43,10 @@ const (
 	// futureSkew is how far a time may be ahead of this machine's clock, in milliseconds. It is
 	// larger than ordinarySkew, because this machine may be a workstation with a less exact clock.
 	futureSkew = 60_000
-	// noticedWithin limits how long a clock is assumed to have stayed wrong, as a multiple of its
+	// NoticedWithin limits how long a clock is assumed to have stayed wrong, as a multiple of its
 	// error. For example, a clock that is off by an hour is assumed to be corrected within
 	// 24 hours.
-	noticedWithin = 24
+	NoticedWithin = 24
 )
 
 // IsFuture reports whether a time is clearly later than now. Both are in Unix milliseconds.
@@ -67,13 +67,13 @@ type stretch struct {
 // times in their extents.
 type TimeOrder struct {
 	stretches []stretch
-	// pending are the pieces that consumePieces has yet to take. reached is the index up to which
+	// pending are the pieces that ConsumePieces has yet to take. reached is the index up to which
 	// the times are recorded. revision is the highest revision of the consumed pieces.
 	pending  []Piece
 	reached  wire.Index
 	revision int64
-	// precedesRecovery says that readAhead has found a recovery among the next commands.
-	precedesRecovery bool
+	// PrecedesRecovery says that readAhead has found a recovery among the next commands.
+	PrecedesRecovery bool
 }
 
 // NewTimeOrder returns a timeline in which all pieces of a group are pending.
@@ -91,9 +91,9 @@ func NewTimeOrder(history *History) *TimeOrder {
 	return t
 }
 
-// checkpoint returns a function that puts t back into its present state. Recording changes only the
+// Checkpoint returns a function that puts t back into its present state. Recording changes only the
 // last stretch and appends others, so the earlier ones need no copy.
-func (t *TimeOrder) checkpoint() (rollBack func()) {
+func (t *TimeOrder) Checkpoint() (rollBack func()) {
 	saved := *t
 	settled := max(len(t.stretches)-1, 0)
 	last := slices.Clone(t.stretches[settled:])
@@ -124,12 +124,12 @@ func (t *TimeOrder) addBound(at int64) {
 	}
 }
 
-// addCommand records the next command. Most commands carry the time of the leader that proposed
+// AddCommand records the next command. Most commands carry the time of the leader that proposed
 // them. Any other has only the time at which a replica applied it, which is an upper bound, since
 // that replica may have lagged.
-func (t *TimeOrder) addCommand(c records.Change) {
+func (t *TimeOrder) AddCommand(c records.Change) {
 	// Consume the pieces before c, whose commands are recorded already.
-	t.consumePieces(c.Index-1, commandsSeen)
+	t.ConsumePieces(c.Index-1, CommandsSeen)
 	if _, found := mvccwire.ReadTime(c.Data); found {
 		t.add(c.LeaderTime())
 	} else {
@@ -138,16 +138,16 @@ func (t *TimeOrder) addCommand(c records.Change) {
 	t.reached = c.Index
 }
 
-// These constants name the values of the parameter commandsRecorded of consumePieces.
+// These constants name the values of the parameter commandsRecorded of ConsumePieces.
 const (
-	commandsSeen   = true
-	commandsUnread = false
+	CommandsSeen   = true
+	CommandsUnread = false
 )
 
-// consumePieces removes the pending pieces that end at or before index, and records the times of
-// their extents. If commandsRecorded is set, addCommand has already seen their commands, and the
+// ConsumePieces removes the pending pieces that end at or before index, and records the times of
+// their extents. If commandsRecorded is set, AddCommand has already seen their commands, and the
 // extents of changes are skipped.
-func (t *TimeOrder) consumePieces(index wire.Index, commandsRecorded bool) {
+func (t *TimeOrder) ConsumePieces(index wire.Index, commandsRecorded bool) {
 	for ; len(t.pending) > 0 && t.pending[0].To <= index; t.pending = t.pending[1:] {
 		switch p := t.pending[0]; {
 		case p.Kind == records.KindSnapshot:
@@ -205,7 +205,7 @@ func (t *TimeOrder) addChanges(e records.Extent) {
 func (t *TimeOrder) FallsWith(e records.Extent) bool {
 	known := len(t.stretches)
 	t.pending = []Piece{{Extent: e}}
-	t.consumePieces(e.To, commandsUnread)
+	t.ConsumePieces(e.To, CommandsUnread)
 	for i := max(known, 1); i < len(t.stretches); i++ {
 		if t.stretches[i].first < t.stretches[i-1].last {
 			return true
@@ -214,24 +214,24 @@ func (t *TimeOrder) FallsWith(e records.Extent) bool {
 	return false
 }
 
-// fall is a location at which the times go back. All its times are in Unix milliseconds.
-type fall struct {
-	// afterIndex is the last index before the fall. doubtAfterIndex is an earlier or equal index,
+// Fall is a location at which the times go back. All its times are in Unix milliseconds.
+type Fall struct {
+	// AfterIndex is the last index before the fall. DoubtAfterIndex is an earlier or equal index,
 	// which comes before all commands whose times are in doubt.
-	afterIndex, doubtAfterIndex wire.Index
-	// high is the last time before the fall, and low is the first time after it.
-	high, Low int64
-	// The times in doubt are those in [doubtFrom, doubtUntil).
-	doubtFrom, doubtUntil int64
-	// toNow says that the log ends with a time in the future. low is then the present time on this
+	AfterIndex, DoubtAfterIndex wire.Index
+	// High is the last time before the fall, and low is the first time after it.
+	High, Low int64
+	// The times in doubt are those in [DoubtFrom, DoubtUntil).
+	DoubtFrom, DoubtUntil int64
+	// ToNow says that the log ends with a time in the future. low is then the present time on this
 	// machine.
-	toNow bool
+	ToNow bool
 }
 
 // Falls consumes the remaining pieces, and returns all falls. If the last command is dated in the
 // future, the step from its time back to the present counts as a fall too.
-func (t *TimeOrder) Falls() (falls []fall) {
-	t.consumePieces(wire.MaxNumber, commandsUnread)
+func (t *TimeOrder) Falls() (falls []Fall) {
+	t.ConsumePieces(wire.MaxNumber, CommandsUnread)
 	for i := 1; i < len(t.stretches); i++ {
 		if t.stretches[i].first < t.stretches[i-1].last {
 			falls = append(falls, fallBetween(t.stretches[:i], t.stretches[i:]))
@@ -239,7 +239,7 @@ func (t *TimeOrder) Falls() (falls []fall) {
 	}
 	if n, now := len(t.stretches), time.Now().UnixMilli(); n > 0 && IsFuture(t.stretches[n-1].last, now) {
 		f := fallBetween(t.stretches, []stretch{{afterIndex: t.reached, first: now, last: now}})
-		f.toNow, f.doubtUntil = true, now+1
+		f.ToNow, f.DoubtUntil = true, now+1
 		falls = append(falls, f)
 	}
 	return falls
@@ -253,97 +253,97 @@ func (t *TimeOrder) Falls() (falls []fall) {
 // For example, take the times 10:00, 10:01, 11:02, 10:03. They fall by 59 minutes, from high 11:02
 // to low 10:03. The pause of 61 minutes after 10:01 is long enough to hide a jump ahead, so the
 // times from 10:01 on are in doubt.
-func fallBetween(before, after []stretch) fall {
+func fallBetween(before, after []stretch) Fall {
 	high, low := before[len(before)-1].last, after[0].first
-	f := fall{afterIndex: after[0].afterIndex, high: high, Low: low, doubtFrom: low, doubtUntil: high}
+	f := Fall{AfterIndex: after[0].afterIndex, High: high, Low: low, DoubtFrom: low, DoubtUntil: high}
 	f.extendDoubtBack(before)
 	f.extendDoubtForward(after)
-	firstInDoubt := slices.IndexFunc(before, func(s stretch) bool { return s.last >= f.doubtFrom })
-	f.doubtAfterIndex = before[max(0, firstInDoubt)].afterIndex
+	firstInDoubt := slices.IndexFunc(before, func(s stretch) bool { return s.last >= f.DoubtFrom })
+	f.DoubtAfterIndex = before[max(0, firstInDoubt)].afterIndex
 	return f
 }
 
 // mayHideJump reports whether s has unread commands, and is long enough for a jump of that size.
 func (s stretch) mayHideJump(size int64) bool { return s.unread && s.last-s.first >= size }
 
-// extendDoubtBack lowers f.doubtFrom to the place where a clock may have jumped ahead. That is a
+// extendDoubtBack lowers f.DoubtFrom to the place where a clock may have jumped ahead. That is a
 // pause between two stretches that is as long as the fall, or a stretch that may hide such a pause.
-func (f *fall) extendDoubtBack(before []stretch) {
-	size := f.high - f.Low
-	horizon := noticedWithin * size // how far from the fall the search goes
+func (f *Fall) extendDoubtBack(before []stretch) {
+	size := f.High - f.Low
+	horizon := NoticedWithin * size // how far from the fall the search goes
 	for i, s := range slices.Backward(before) {
-		if s.mayHideJump(size) && f.high-s.last <= horizon {
-			f.doubtFrom = min(f.doubtFrom, max(s.first, f.Low-horizon))
+		if s.mayHideJump(size) && f.High-s.last <= horizon {
+			f.DoubtFrom = min(f.DoubtFrom, max(s.first, f.Low-horizon))
 		}
-		if i == 0 || f.high-s.first > horizon {
+		if i == 0 || f.High-s.first > horizon {
 			return
 		}
 		pauseStart := before[i-1].last
 		if s.first-pauseStart >= size {
-			f.doubtFrom = min(f.doubtFrom, pauseStart)
+			f.DoubtFrom = min(f.DoubtFrom, pauseStart)
 			return
 		}
 	}
 }
 
-// extendDoubtForward raises f.doubtUntil to the place where a clock may have caught up. It mirrors
+// extendDoubtForward raises f.DoubtUntil to the place where a clock may have caught up. It mirrors
 // extendDoubtBack.
-func (f *fall) extendDoubtForward(after []stretch) {
-	size := f.high - f.Low
-	horizon := noticedWithin * size
+func (f *Fall) extendDoubtForward(after []stretch) {
+	size := f.High - f.Low
+	horizon := NoticedWithin * size
 	for i, s := range after {
 		if s.mayHideJump(size) && s.first-f.Low <= horizon {
-			f.doubtUntil = max(f.doubtUntil, min(s.last, f.high+horizon))
+			f.DoubtUntil = max(f.DoubtUntil, min(s.last, f.High+horizon))
 		}
 		if s.last-f.Low > horizon {
 			return
 		}
 		if i == len(after)-1 {
-			if s.last < f.high { // The log ends while the clock may still be behind.
-				f.doubtUntil = max(f.doubtUntil, f.high+horizon)
+			if s.last < f.High { // The log ends while the clock may still be behind.
+				f.DoubtUntil = max(f.DoubtUntil, f.High+horizon)
 			}
 			return
 		}
 		pauseEnd := after[i+1].first
 		if pauseEnd-s.last >= size {
-			f.doubtUntil = max(f.doubtUntil, pauseEnd)
+			f.DoubtUntil = max(f.DoubtUntil, pauseEnd)
 			return
 		}
 	}
 }
 
-// fallAt returns the first fall that puts a time in doubt.
-func (t *TimeOrder) fallAt(at time.Time) (fall, bool) {
+// FallAt returns the first fall that puts a time in doubt.
+func (t *TimeOrder) FallAt(at time.Time) (Fall, bool) {
 	for _, f := range t.Falls() {
-		if f.doubtFrom <= at.UnixMilli() && at.UnixMilli() < f.doubtUntil {
+		if f.DoubtFrom <= at.UnixMilli() && at.UnixMilli() < f.DoubtUntil {
 			return f, true
 		}
 	}
-	return fall{}, false
+	return Fall{}, false
 }
 
 // String says what shows that a clock was wrong.
-func (f fall) String() string {
-	if f.toNow {
+func (f Fall) String() string {
+	if f.ToNow {
 		return fmt.Sprintf("a change is dated %s, which is in the future by the clock of this machine",
-			FormatTime(f.high))
+			FormatTime(f.High))
 	}
 	return fmt.Sprintf("its times are out of order, because a node's clock was wrong: %s is followed by %s",
-		FormatTime(f.high), FormatTime(f.Low))
+		FormatTime(f.High), FormatTime(f.Low))
 }
 
-// describe says in a sentence which moments are in doubt because of the falls between the log
+// Describe says in a sentence which moments are in doubt because of the falls between the log
 // indexes first and last. It returns "" if there is no such fall.
-func (t *TimeOrder) describe(first, last wire.Index) string {
-	falls := slices.DeleteFunc(t.Falls(), func(f fall) bool {
-		return f.afterIndex < first || f.afterIndex > last
+func (t *TimeOrder) Describe(first, last wire.Index) string {
+	falls := slices.DeleteFunc(t.Falls(), func(f Fall) bool {
+		return f.AfterIndex < first || f.AfterIndex > last
 	})
 	if len(falls) == 0 {
 		return ""
 	}
 	from, until := int64(math.MaxInt64), int64(0)
 	for _, f := range falls {
-		from, until = min(from, f.doubtFrom), max(until, f.doubtUntil)
+		from, until = min(from, f.DoubtFrom), max(until, f.DoubtUntil)
 	}
 	return fmt.Sprintf("%v; between %s and %s, --at may be refused, and --revision is exact",
 		falls[0], FormatTime(from), FormatTime(until))

@@ -110,7 +110,7 @@ func (a *Account) withLost(ctx context.Context, id wire.GroupID, snapshots []Pie
 	if len(snapshots) > 0 {
 		index, err := a.Reader.snapshotIndex(ctx, newest)
 		if err != nil || index >= mark.To {
-			snapshots[len(snapshots)-1].unusable = err
+			snapshots[len(snapshots)-1].Unusable = err
 			return snapshots
 		}
 	}
@@ -124,7 +124,7 @@ func (a *Account) withLost(ctx context.Context, id wire.GroupID, snapshots []Pie
 // watermark does not give the key.
 func (r *Reader) lostSnapshot(e records.Extent) Piece {
 	cause := &ObjectError{records.SnapshotsFolder(r.TimelineID, e.Group), ErrSnapshotLost}
-	return Piece{Extent: e, unusable: &pieceError{error: cause}}
+	return Piece{Extent: e, Unusable: &PieceError{error: cause}}
 }
 
 // snapshotIndex returns the index in a snapshot's header.

@@ -50,7 +50,7 @@ func ReadWatermarks(
 	timeline wire.ClusterID,
 ) (sum Watermarks, keys []string, _ error) {
 	sum = Watermarks{}
-	err := eachWatermarkObject(ctx, b, timeline, func(key string, marks []records.Watermark) error {
+	err := EachWatermarkObject(ctx, b, timeline, func(key string, marks []records.Watermark) error {
 		keys = append(keys, key)
 		for _, mark := range marks {
 			sum.Add(WithoutFutureTimes(mark, time.Now().UnixMilli()))
@@ -63,9 +63,9 @@ func ReadWatermarks(
 	return sum, keys, nil
 }
 
-// eachWatermarkObject calls visit for each object of watermarks. One that is damaged, archived or
+// EachWatermarkObject calls visit for each object of watermarks. One that is damaged, archived or
 // gone has none.
-func eachWatermarkObject(
+func EachWatermarkObject(
 	ctx context.Context,
 	b bucket.Bucket,
 	timeline wire.ClusterID,
@@ -105,13 +105,13 @@ func eachWatermarkObject(
 // It fails if the watermark has a higher index than the chain reaches. The folder then once had
 // later changes, and has lost them. The watermarks must have been read before the chain was listed.
 // Otherwise changes that were uploaded in between would seem lost.
-func (marks Watermarks) completeUntil(c chain) (time.Time, error) {
-	mark := marks[c.base.Group]
+func (marks Watermarks) completeUntil(c Chain) (time.Time, error) {
+	mark := marks[c.Base.Group]
 	if mark.To > c.End.To {
 		return TimeAt(c.End.Last), fmt.Errorf(
 			"%w: the objects of keyspace %s after %s were uploaded, but are missing; --revision %d gives what is left",
 			ErrNoMoment,
-			c.base.Name,
+			c.Base.Name,
 			FormatTime(c.End.Last),
 			c.End.Revision,
 		)

@@ -44,7 +44,7 @@ func (r *Reader) listAround(ctx context.Context, known []*History, m Moment) ([]
 		if err != nil {
 			return nil, err
 		}
-		// chooseChain would now consult the spans of the earlier histories, which must be whole.
+		// ChooseChain would now consult the spans of the earlier histories, which must be whole.
 		if found[i].isMissingBaseFor(m) {
 			return nil, errNoWindow
 		}
@@ -76,7 +76,7 @@ func (r *Reader) addWindow(ctx context.Context, history *History, m Moment) (*Hi
 				return nil, err
 			}
 			history = history.with(changes)
-			if c := history.chainFrom(base); c.afterGap == nil || c.passes(m) {
+			if c := history.ChainFrom(base); c.AfterGap == nil || c.passes(m) {
 				return history, nil
 			}
 		}
@@ -99,13 +99,13 @@ func (history *History) basesAround(m Moment) (base, next Piece, found bool) {
 
 // passes reports whether c has all that a restore to m reads. For a time, that includes the
 // commands in which readAhead looks for a wrong clock.
-func (c *chain) passes(m Moment) bool {
-	first := slices.IndexFunc(c.changes, m.precedes)
+func (c *Chain) passes(m Moment) bool {
+	first := slices.IndexFunc(c.Changes, m.precedes)
 	if first < 0 || m.Time.IsZero() {
 		return first >= 0
 	}
 	// Changes may have no command. Those that raise the revision have one.
-	later := c.changes[first:]
+	later := c.Changes[first:]
 	written := slices.IndexFunc(later, func(p Piece) bool { return p.Revision > later[0].Revision })
 	return written >= 0 && c.End.Last > later[written].Last+LookAhead
 }

@@ -56,12 +56,12 @@ func newAgedFolder(days int, step func() wire.Index) *agedFolder {
 
 // restoreReads describes the objects that a restore to m replays, or its error.
 func restoreReads(histories []*History, m Moment) string {
-	c, err := chooseChain(histories, m)
+	c, err := ChooseChain(histories, m)
 	if err != nil {
 		return err.Error()
 	}
 	var keys []string
-	for _, p := range c.piecesUpTo(m) {
+	for _, p := range c.PiecesUpTo(m) {
 		keys = append(keys, p.Object.Key)
 	}
 	return fmt.Sprint(keys)

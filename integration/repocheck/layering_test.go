@@ -80,6 +80,32 @@ func TestArchitectureShowsTheLayers(t *testing.T) {
 	}
 }
 
+// Each of the backup's packages imports only those listed for it (server/backup/DESIGN.md). Above
+// all, the jobs of a node stay clear of package read, which restores and purges.
+func TestTheBackupsPackagesKeepTheirOrder(t *testing.T) {
+	const folder = "server/backup/internal/"
+	mayImport := map[string][]string{
+		"contents": {"storage", "records"},
+		"read":     {"storage", "records", "contents"},
+		"local":    {"storage", "records", "contents"},
+		"progress": {"storage", "records", "contents", "local"},
+		"timeline": {"storage", "records", "contents", "local", "progress"},
+		"ship":     {"storage", "records", "contents", "local", "progress", "timeline"},
+	}
+	for _, f := range sources(t) {
+		from, isPart := strings.CutPrefix(f.pkg(), folder)
+		if !isPart || f.isTest() {
+			continue
+		}
+		for _, imp := range f.ast.Imports {
+			to, isPart := strings.CutPrefix(strings.Trim(imp.Path.Value, `"`), "flotilla/"+folder)
+			if isPart && !slices.Contains(mayImport[from], to) {
+				t.Errorf("%s imports %s, but may import only %q of the backup's packages", f.path, to, mayImport[from])
+			}
+		}
+	}
+}
+
 // ourPackage returns an import path relative to the module's root.
 func ourPackage(imp string) (string, bool) {
 	if imp == "flotilla" {

@@ -148,7 +148,8 @@ func TestListAndAccessShowACatalogOfLostNodesAfterARestore(t *testing.T) {
 				lost.create("stray")
 				c.wait(contents.ShipInterval) // the lost nodes ship, unless they are shut out
 				at := time.Now()
-				c.wait(4 * contents.ShipInterval) // the survivor finds any upload, and begins a new life
+				// The survivor finds any upload, and begins a new timeline.
+				c.wait(4 * contents.ShipInterval)
 				lost.killAll()
 				c.killAll()
 

@@ -52,7 +52,7 @@ func (ps *Positions) loadPositions() {
 			"file", PositionsFile, "error", err)
 	case cluster == ps.node.Cluster():
 		// The file proves that this node took part in that series before its restart.
-		ps.JoinedSeries.Store(g.Series, nil)
+		ps.joined.Store(g.Series, nil)
 		ps.Merge(g.Series, g.Positions)
 	}
 }

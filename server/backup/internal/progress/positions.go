@@ -23,10 +23,9 @@ type Positions struct {
 	// onNewSeries is called under seriesMu after series changes.
 	onNewSeries func()
 
-	// SeriesAtStart is the series with which the node started. The keys of JoinedSeries are all
-	// series in which this node is known to have taken part.
-	SeriesAtStart uint64
-	JoinedSeries  sync.Map
+	seriesAtStart uint64
+	// joined contains the series in which this node is known to have taken part.
+	joined sync.Map
 
 	shipments atomic.Uint64
 	// file belongs to the caller of Store.
@@ -37,7 +36,7 @@ type Positions struct {
 func New(n *local.Node, onNewSeries func()) *Positions {
 	ps := &Positions{node: n, onNewSeries: onNewSeries}
 	ps.Reset(0)
-	ps.SeriesAtStart = ps.SyncSeries()
+	ps.seriesAtStart = ps.SyncSeries()
 	ps.loadPositions()
 	ps.file.version = ps.version()
 	return ps
@@ -51,6 +50,17 @@ func (ps *Positions) Shipments() uint64 { return ps.shipments.Load() }
 
 // Series returns the last result of SyncSeries, without taking a lock.
 func (ps *Positions) Series() uint64 { return ps.series.Load() }
+
+// SeriesAtStart returns the series with which the node started.
+func (ps *Positions) SeriesAtStart() uint64 { return ps.seriesAtStart }
+
+// JoinedSeries returns the series in which this node is known to have taken part, in any order.
+func (ps *Positions) JoinedSeries() (all []uint64) {
+	for series := range ps.joined.Range {
+		all = append(all, series.(uint64))
+	}
+	return all
+}
 
 // SyncSeries returns the series of the backup's present settings, or 0 without a backup. If the
 // series is new, the tracker first begins it. The positions are kept if the folder stays the same,
@@ -66,7 +76,7 @@ func (ps *Positions) SyncSeries() uint64 {
 			ps.Reset(now.Series)
 		}
 		ps.series.Store(now.Series)
-		ps.JoinedSeries.Store(now.Series, nil)
+		ps.joined.Store(now.Series, nil)
 		ps.onNewSeries()
 	}
 	ps.seriesSettings = now

@@ -162,13 +162,9 @@ func (d *ForkDetector) MergeHistoryState(state HistoryState) HistoryState {
 		}
 	}
 
-	var followed []uint64
-	for series := range d.positions.JoinedSeries.Range {
-		followed = append(followed, series.(uint64))
-	}
 	return HistoryState{
 		Series:     b.Series,
-		Followed:   followed,
+		Followed:   d.positions.JoinedSeries(),
 		Listed:     !d.listedAt.IsZero(),
 		Unverified: slices.Collect(maps.Values(d.Unverified)),
 		Fork:       d.fork,

@@ -120,8 +120,7 @@ func (cr *Comparer) chooseSeenTimeline(
 	var followed contents.FoundTimeline
 	for _, timeline := range found {
 		wasJoined := slices.ContainsFunc(timeline.Series, func(series uint64) bool {
-			_, joined := cr.positions.JoinedSeries.Load(series)
-			return joined
+			return slices.Contains(cr.positions.JoinedSeries(), series)
 		})
 		if wasJoined && timeline.Began > followed.Began {
 			followed = timeline

@@ -133,7 +133,7 @@ func (v *pieceVerifier) judgePiece(
 	// from the end of the piece. The exception is a series that began after this node started: in a
 	// new series, every keyspace must upload a new base.
 	positionUnusable := !known || v.HasCompacted(at.Group, at.Index)
-	if positionUnusable && t.Settings.Series == v.positions.SeriesAtStart {
+	if positionUnusable && t.Settings.Series == v.positions.SeriesAtStart() {
 		v.resume(t, last)
 	}
 	return PieceAccepted

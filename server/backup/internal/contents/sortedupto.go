@@ -15,7 +15,7 @@ import (
 	"flotilla/server/backup/internal/storage"
 )
 
-// The floor says from where on the packs must be listed (DESIGN.md#markers-and-the-floor). Busy
+// The floor says from where on the packs must be listed (DESIGN.md#markers). Busy
 // nodes upload and delete 52,000 packs a day. A bucket with versioning passes a delete marker for
 // each before it comes to the packs that exist, and a replica of the bucket may even keep them all.
 //

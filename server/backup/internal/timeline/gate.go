@@ -14,7 +14,7 @@ import (
 )
 
 // A gone node may only have been paused or cut off, and may still reach the bucket. It must not
-// change the backup (DESIGN.md#markers-and-the-floor). It cannot hear of the recovery from the
+// change the backup (DESIGN.md#markers). It cannot hear of the recovery from the
 // survivors, so it looks for their markers in the bucket (see gonenodes.go).
 
 // shutOutCheckLasts is how long a node continues to write after it found that it is not shut out.

@@ -16,7 +16,7 @@ import (
 )
 
 // Gone nodes may still run, take writes, and reach the bucket. The survivors of a recovery protect
-// the folder from them in two steps (DESIGN.md#markers-and-the-floor):
+// the folder from them in two steps (DESIGN.md#markers):
 //
 //  1. Before they compare the backup or upload anything, they store a marker for each gone node. A
 //     node that finds its marker stops changing the folder (see gate.go).

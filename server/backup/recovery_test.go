@@ -233,7 +233,7 @@ func (x *lostCluster) packWithoutAnIndexIsALoss() {
 	check(x.t, os.Truncate(filepath.Join(x.source.URL, key), 10))
 	x.remove(x.files("whole")...)
 	made := x.expectCluster(x.reader(), time.Time{}, errPartialRestore, map[string]int{"a": 1, "b": 2})
-	x.expectMentions(made.faults, "may lack writes", key)
+	x.expectMentions(made.faults, "may be missing writes", key)
 	x.expectCluster(x.reader(), x.past["gone"][0].time, nil, map[string]int{"a": 0, "b": 0, "gone": 0})
 }
 

@@ -30,10 +30,10 @@ type Question struct {
 	// Group, unless it is 0, leaves out all other keyspaces of those names.
 	Group wire.GroupID
 	// AllGroups asks for the snapshots of all groups that are not keyspaces. Without it, an account
-	// has only those of the catalog.
+	// lists only the catalog's snapshots.
 	AllGroups bool
 	Moment    Moment
-	// Need is newestState if the inventory may stand in for a listing.
+	// Need is NewestState if the inventory may stand in for a listing.
 	Need Scope
 	// Waits says that a cluster may be writing to the backup, so that an upload which is due is
 	// worth waiting for.
@@ -46,7 +46,7 @@ type Question struct {
 var EveryName = []string{""}
 
 // AboutGroups is the question of a node. It asks for no keyspace, because a node cannot hold the
-// histories of all. The node visits them one by one, after it has read the account.
+// histories of all. The node visits them one by one, after it read the account.
 var AboutGroups = Question{AllGroups: true, Need: NewestState, keyless: true}
 
 // Selects reports whether q asks for the keyspace name, or with "" for the other groups.
@@ -59,55 +59,54 @@ func (q Question) Selects(name string) bool {
 
 // Account is the one view of a backup on which every reader decides (DESIGN.md#one-account). It
 // joins three sources, none of which is enough by itself:
-//   - The records of uploads (see uploads) say what the bucket has once had.
-//   - The saved catalog says which groups exist, and which of them has a name.
-//   - The packs and the folders say what the bucket has now. A sealed inventory may stand in for a
-//     listing of the folders.
+//   - The records of uploads (see uploads) say what the bucket once contained.
+//   - The saved catalog says which groups exist, and which of them owns a name.
+//   - The packs and the folders say what the bucket contains now. A sealed inventory may stand in
+//     for a listing of the folders.
 //
 // Invariants:
 //   - The sources are read in that order. So an upload in between never looks like a loss. A
-//     removal in between can, which is why consult looks again before it reports one.
+//     removal in between can, which is why Consult looks again before it reports one.
 //   - A loss is part of the account, in a form that no reader can overlook. A lost end is a
 //     watermark beyond the end of its chain, a lost snapshot is a piece that cannot be read, and a
-//     keyspace that has lost all its data is a history without a base.
-//   - The histories of a name are in the order in which their groups have had it (see
-//     nameowners.go).
+//     keyspace that lost all its data is a history without a base.
+//   - The histories of a name are in the order in which their groups owned it (see nameowners.go).
 type Account struct {
 	Reader *Reader
 	Question
 	uploads
 
-	// Groups has what the bucket holds of the groups that are not keyspaces. catalogs has a piece
-	// for each saved catalog, oldest first, and ends with a lost one if there is one. onlyNewest
-	// says that both come from the inventory, and so lack the older snapshots.
+	// Groups holds the histories of the groups that are not keyspaces. Catalogs holds a piece for
+	// each saved catalog, oldest first, and ends with a lost one if there is one. onlyNewest says
+	// that both come from the inventory, and so omit the older snapshots.
 	Groups     map[wire.GroupID]*History
 	Catalogs   []Piece
 	onlyNewest bool
-	// Newest is the latest usable catalog, and skipped has the errors of later ones. If none can be
-	// read, newest.View is nil and NoCatalog says why.
+	// Newest is the latest usable catalog, and Skipped holds the errors of later ones. If none can
+	// be read, Newest.View is nil and NoCatalog says why.
 	Newest    SavedCatalog
 	Skipped   []error
 	NoCatalog error
 
-	// Histories are those of the selected keyspaces, sorted by name and then oldest first.
-	// fromInventory says that they may lack what precedes their last bases, and may have objects
-	// that are lost. vanished has the histories whose data is known only from the records.
+	// Histories belong to the selected keyspaces, sorted by name and then oldest first.
+	// FromInventory says that they may omit what precedes their last bases, and may list objects
+	// that are lost. Vanished marks the histories whose data is known only from the records.
 	Histories     []*History
 	FromInventory bool
 	Vanished      map[records.HistoryID]bool
-	// parsed has some of the older catalogs, because the searches for rows meet the same ones.
+	// parsed holds some of the older catalogs, because the searches for rows meet the same ones.
 	parsed map[PieceID]SavedCatalog
-	// packsSeen has the keys of the packs that the histories were read from.
+	// packsSeen holds the keys of the packs that the histories were read from.
 	packsSeen []string
 }
 
-// ErrInDoubt is what the callback of consult returns if it has found a fault that it reports in its
-// own way, but that another look at the bucket might clear.
+// ErrInDoubt is what the callback of Consult returns if it found a fault that it reports in its own
+// way, but that another look at the bucket might clear.
 var ErrInDoubt = fmt.Errorf("%w as a whole", ErrNoMoment)
 
-// Consult calls use with an account of the backup. If use fails, consult calls it again with a new
+// Consult calls use with an account of the backup. If use fails, Consult calls it again with a new
 // account, for as long as that may help:
-//   - The bucket has changed since the account was read, or an object was garbled in transit.
+//   - The bucket changed since the account was read, or an object was garbled in transit.
 //   - The account relied on the inventory. Only a listing shows which objects are lost, and finds
 //     an older base in place of a damaged one.
 //
@@ -140,8 +139,8 @@ func (r *Reader) Consult(ctx context.Context, q Question, use func(*Account) err
 	}
 }
 
-// NarrowTo is for a callback of consult that has finished with all keyspaces but those with the
-// given names. It returns ErrInDoubt if there are any, and limits the next account to them.
+// NarrowTo is for a callback of Consult that finished with all keyspaces but those with the given
+// names. It returns ErrInDoubt if there are any, and limits the next account to them.
 func (a *Account) NarrowTo(names []string) error {
 	if len(names) == 0 {
 		return nil
@@ -150,10 +149,10 @@ func (a *Account) NarrowTo(names []string) error {
 	return ErrInDoubt
 }
 
-// AwaitAccount is readAccount, but reads again while the saved catalog and the data disagree about
+// AwaitAccount is ReadAccount, but reads again while the saved catalog and the data disagree about
 // a group, and an upload that is under way may explain that. It waits only for the groups of the
-// first account, and then once for those that have come meanwhile, because a busy cluster may
-// always have a new one.
+// first account, and then once for those that came meanwhile, because a busy cluster may always
+// have a new one.
 func (r *Reader) AwaitAccount(ctx context.Context, q Question) (*Account, error) {
 	a, err := r.ReadAccount(ctx, q)
 	if err != nil || !q.Waits {
@@ -184,8 +183,8 @@ func (r *Reader) AwaitAccount(ctx context.Context, q Question) (*Account, error)
 	return a, nil
 }
 
-// disagreements returns the groups that the saved catalog has but that were never uploaded, those
-// that have got a name after it was saved, and those whose deletion waits for their last writes.
+// disagreements returns the groups that the saved catalog contains but that were never uploaded,
+// those that got a name after it was saved, and those whose deletion waits for their last writes.
 // lastUpload is the time of the latest upload that shows the cluster at work on them.
 func (a *Account) disagreements() (groups []wire.GroupID, lastUpload int64) {
 	if a.Newest.View == nil {
@@ -216,9 +215,9 @@ func (a *Account) disagreements() (groups []wire.GroupID, lastUpload int64) {
 	return groups, lastUpload
 }
 
-// isOutdated reports whether the bucket has changed since a was read, in a way that can make a show
-// a loss that does not exist: the catalog was saved again, or a sorting or a purge has been at
-// work. New packs do not count, so the answer is mostly false even in a busy cluster.
+// isOutdated reports whether the bucket changed since a was read, in a way that can make a show a
+// loss that does not exist: the catalog was saved again, or a sorting or a purge ran. New packs do
+// not count, so the answer is mostly false even in a busy cluster.
 func (a *Account) isOutdated(ctx context.Context) bool {
 	now, err := a.Reader.ReadGroups(ctx, Question{Need: NewestState})
 	if err != nil {
@@ -271,7 +270,7 @@ func (r *Reader) ReadGroups(ctx context.Context, q Question) (*Account, error) {
 	return a, a.listGroups(ctx, q.Need)
 }
 
-// listGroups sets a.groups, a.catalogs and a.onlyNewest.
+// listGroups sets a.Groups, a.Catalogs and a.onlyNewest.
 func (a *Account) listGroups(ctx context.Context, need Scope) error {
 	folder := records.SnapshotsFolder(a.Reader.TimelineID, wire.MetadataGroup)
 	if a.AllGroups {
@@ -288,7 +287,7 @@ func (a *Account) listGroups(ctx context.Context, need Scope) error {
 	return err
 }
 
-// ListOlderSnapshots adds the snapshots that the inventory has left out.
+// ListOlderSnapshots adds the snapshots that the inventory left out.
 func (a *Account) ListOlderSnapshots(ctx context.Context) error {
 	if !a.onlyNewest {
 		return nil
@@ -296,7 +295,7 @@ func (a *Account) ListOlderSnapshots(ctx context.Context) error {
 	return a.listGroups(ctx, WholeHistory)
 }
 
-// StoredSnapshots returns the snapshots that the bucket has of a group, oldest first.
+// StoredSnapshots returns the snapshots that the bucket contains of a group, oldest first.
 func (a *Account) StoredSnapshots(id wire.GroupID) []Piece {
 	if a.Groups[id] == nil {
 		return nil
@@ -304,7 +303,7 @@ func (a *Account) StoredSnapshots(id wire.GroupID) []Piece {
 	return a.Groups[id].OfKind(records.KindSnapshot)
 }
 
-// SnapshotsOf is storedSnapshots, followed by an unusable piece if a later snapshot is lost.
+// SnapshotsOf is StoredSnapshots, followed by an unusable piece if a later snapshot is lost.
 func (a *Account) SnapshotsOf(ctx context.Context, id wire.GroupID) []Piece {
 	snapshots := a.StoredSnapshots(id)
 	// The records of a deleted group outlast its snapshots, until the next audit.
@@ -314,8 +313,8 @@ func (a *Account) SnapshotsOf(ctx context.Context, id wire.GroupID) []Piece {
 	return a.withLost(ctx, id, snapshots)
 }
 
-// EachOtherGroup calls visit with the history of each group that is not a keyspace. That of the
-// catalog includes a lost snapshot.
+// EachOtherGroup calls visit with the history of each group that is not a keyspace. The catalog's
+// history includes a lost snapshot.
 func (a *Account) EachOtherGroup(visit func(*History) error) error {
 	all := maps.Clone(a.Groups)
 	if len(a.Catalogs) > 0 {
@@ -329,7 +328,7 @@ func (a *Account) EachOtherGroup(visit func(*History) error) error {
 	return nil
 }
 
-// findNewestCatalog sets a.newest, a.skipped and a.NoCatalog. A single keyspace can be read without
+// findNewestCatalog sets a.Newest, a.Skipped and a.NoCatalog. A single keyspace can be read without
 // a catalog, so it returns only an error that another try may avoid.
 func (a *Account) findNewestCatalog(ctx context.Context) error {
 	c, skipped, err := a.Reader.LastCatalog(ctx, a.Catalogs)
@@ -360,10 +359,10 @@ func (a *Account) CatalogFault() error {
 	return a.NoCatalog
 }
 
-// readHistories sets a.histories and what describes them.
+// readHistories sets a.Histories and what describes them.
 func (a *Account) readHistories(ctx context.Context) error {
 	names := slices.Compact(slices.Sorted(slices.Values(a.Names)))
-	// The inventory has all keyspaces anyway, and one listing is cheaper than many.
+	// The inventory lists all keyspaces anyway, and one listing is cheaper than many.
 	if len(names) > FetchesAtOnce || (len(names) > 1 && a.Need == NewestState) {
 		names = EveryName
 	}
@@ -392,8 +391,8 @@ func (a *Account) readHistories(ctx context.Context) error {
 	return err
 }
 
-// listUnannounced lists the folders of the keyspaces that the saved catalog has and the inventory
-// lacks. Most of them wait for their first base, but the bucket may also have lost an intent.
+// listUnannounced lists the folders of the keyspaces that are in the saved catalog but not in the
+// inventory. Most of them wait for their first base, but the bucket may also have lost an intent.
 func (a *Account) listUnannounced(ctx context.Context) error {
 	if !a.FromInventory || a.Newest.View == nil {
 		return nil
@@ -412,7 +411,7 @@ func (a *Account) listUnannounced(ctx context.Context) error {
 
 // addVanished accounts for the keyspaces that the records name, but of which no data is left. Each
 // gets a marker of its beginning, as if the retention had removed its bases. No reader then takes
-// an earlier keyspace of the name in its location.
+// an earlier keyspace of the name for it.
 func (a *Account) addVanished(ctx context.Context) error {
 	a.Vanished = map[records.HistoryID]bool{}
 	known, expiry := a.ByID(), a.Reader.NewExpiryCheck(a.Newest.View)
@@ -430,7 +429,7 @@ func (a *Account) addVanished(ctx context.Context) error {
 		} else if expired {
 			continue
 		}
-		// A revision that the keyspace has not reached may be one of an earlier keyspace.
+		// A revision that the keyspace never reached may belong to an earlier keyspace.
 		if a.Moment.Time.IsZero() && a.Moment.Revision > recorded.FindEnd().Revision {
 			continue
 		}
@@ -447,7 +446,7 @@ func (a *Account) addVanished(ctx context.Context) error {
 }
 
 // backdateVanished lets each vanished keyspace begin right after the end of the one before it. The
-// records go back only to its last base, so it may have had the name at any time since then.
+// records go back only to its last base, so it may have owned the name at any time since then.
 func (a *Account) backdateVanished() {
 	for i, history := range a.Histories {
 		if i == 0 || !a.Vanished[history.ID()] || a.Histories[i-1].ID().Name != history.ID().Name {
@@ -460,6 +459,7 @@ func (a *Account) backdateVanished() {
 	}
 }
 
+// ByID returns the account's histories by their ids.
 func (a *Account) ByID() map[records.HistoryID]*History {
 	all := map[records.HistoryID]*History{}
 	for _, history := range a.Histories {

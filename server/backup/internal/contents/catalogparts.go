@@ -15,20 +15,22 @@ import (
 )
 
 // From upgrade level 11 on, a saved catalog may need other objects than its own
-// (DESIGN.md#saved-catalogs). These words are used:
+// (DESIGN.md#saved-catalogs). These are the terms:
 //   - A whole catalog is a snapshot file of group 0.
 //   - A diff says how to make that file from the file of an earlier catalog, its anchor.
 //   - A spare is a second object with the same content. Each anchor has one.
 //   - A run is a whole catalog, with the diffs that build on it, directly or not. Each of its keys
-//     has the index of that whole catalog as its From. So a listing shows what builds on what.
+//     contains the index of that whole catalog as its From. So a listing shows what builds on what.
 //
-// readCatalogFile is the only reader of these objects' content, and keepAnchors is the only rule
+// ReadCatalogFile is the only reader of these objects' content, and KeepAnchors is the only rule
 // for which of them must be kept.
 
+// IsDiff reports whether p is a catalog that is stored as a diff.
 func (p *Piece) IsDiff() bool {
 	return p.Kind == records.KindSnapshot && p.Group == wire.MetadataGroup && 0 < p.From && p.From < p.To
 }
 
+// HasSpare reports whether a second object stores the same catalog.
 func (p *Piece) HasSpare() bool { return p.Spare.Key != "" }
 
 // SpareOf returns the extent of the spare of e. It sorts just before e.
@@ -37,6 +39,7 @@ func SpareOf(e records.Extent) records.Extent {
 	return e
 }
 
+// SparePiece returns the spare of p as a piece of its own.
 func (p *Piece) SparePiece() Piece { return Piece{Extent: SpareOf(p.Extent), Object: p.Spare} }
 
 // WithSparesFolded returns one piece for each catalog among the sorted snapshots of group 0. A
@@ -73,7 +76,7 @@ type catalogFile struct {
 	Content []byte
 	// previous is the index of the catalog that was saved before this one, or 0 if that is unknown.
 	previous wire.Index
-	// parts has all objects that can contribute to it: its own, and those of its anchors.
+	// parts lists all objects that can contribute to it: its own, and its anchors'.
 	parts []Piece
 }
 

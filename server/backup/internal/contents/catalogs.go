@@ -22,11 +22,7 @@ var (
 )
 
 // SavedCatalog is the cluster's catalog (the state of group 0), as read from a snapshot in the
-// backup. It says which groups existed, and has their names, access rules and settings.
-//
-// The backup holds a series of such snapshots, and this file chooses the right one for a restore. A
-// piece is one stored snapshot, and its field Last is when it was taken. A PieceError says that a
-// piece is unusable. The retention is the job that deletes old objects from the backup.
+// backup. It says which groups existed, with their names, access rules and settings.
 type SavedCatalog struct {
 	*catalog.View
 	State snapshotstream.State
@@ -34,19 +30,19 @@ type SavedCatalog struct {
 	SavedAt int64
 	// Previous is the index of the catalog that was saved before this one, or 0 if that is unknown.
 	Previous wire.Index
-	// Parts has the objects in which it is stored, with those that it builds on.
+	// Parts lists the objects in which it is stored, with those that it builds on.
 	Parts []Piece
 }
 
 // DeletionMark returns a number that rises whenever a group is deleted, or a keyspace is set aside
-// without a successor. For the backup both are deletions: no later catalog has the keyspace under
-// its name, or its policy. If two catalogs give the same mark, neither has happened between them.
+// without a successor. For the backup both are deletions: no later catalog contains the keyspace
+// under its name, or its policy. If two catalogs give the same mark, neither happened between them.
 // It also rises when a replaced keyspace is kept for good, which only keeps more catalogs.
 //
-// The name of the catalog's snapshot has the mark in the field Revision, so that a reader finds the
-// deletions without reading every catalog. The name is chosen before the snapshot is made, so its
-// mark may be too low. With the marks 4, 4, 6, the second snapshot may already reflect the
-// deletion. A catalog that was saved below upgrade level 8 has its deletionCount there.
+// The name of the catalog's snapshot contains the mark in the field Revision, so that a reader
+// finds the deletions without reading every catalog. The name is chosen before the snapshot is
+// made, so its mark may be too low. With the marks 4, 4, 6, the second snapshot may already reflect
+// the deletion. A catalog that was saved below upgrade level 8 contains its deletionCount there.
 func DeletionMark(v *catalog.View) int64 {
 	// A deleted group counts twice, so that the mark rises again when one that is set aside goes.
 	mark := 2 * deletionCount(v)
@@ -66,8 +62,8 @@ func deletionCount(v *catalog.View) int64 {
 	// by an import. For example, if v.Spent is 10, groups 0 and 7 are live and group 12 is deleted,
 	// the count is 10 + 1 - 2 = 9.
 	//
-	// The ids that a restore has skipped do not count either, or the count would fall when a
-	// program creates a group with one of them.
+	// The ids that a restore skipped do not count either, or the count would fall when a program
+	// creates a group with one of them.
 	n := int64(v.Spent) - int64(v.OpenIDs())
 	for i := range v.Groups {
 		if g := &v.Groups[i]; g.Deleted && g.ID >= v.Spent {
@@ -84,6 +80,7 @@ func deletionCount(v *catalog.View) int64 {
 	return n
 }
 
+// ReadCatalog downloads and decodes the saved catalog p.
 func (r *Reader) ReadCatalog(ctx context.Context, p Piece) (c SavedCatalog, err error) {
 	file, err := r.ReadCatalogFile(ctx, p)
 	if err != nil {
@@ -99,8 +96,8 @@ func (r *Reader) ReadCatalog(ctx context.Context, p Piece) (c SavedCatalog, err 
 }
 
 // CheckNoneLostBetween fails if a group was deleted between two catalogs that are neighbours in the
-// bucket, and another was saved between them. Only that one had the last trust and settings of the
-// deleted keyspace. Without a deletion a gap proves nothing, because release 0.9 has let such
+// bucket, and another was saved between them. Only that one contained the last trust and settings
+// of the deleted keyspace. Without a deletion a gap proves nothing, because release 0.9 let such
 // catalogs expire.
 func (r *Reader) CheckNoneLostBetween(before, after SavedCatalog) error {
 	if after.Previous <= before.State.Index || DeletionMark(before.View) == DeletionMark(after.View) {
@@ -145,9 +142,9 @@ func MustBeStored(view *catalog.View, g *catalog.Group) bool {
 // IsPermanentKeyspace reports whether g is a keyspace whose name is not a temporary one.
 func IsPermanentKeyspace(g *catalog.Group) bool { return g.Stage() == stage.Live }
 
-// MayPrecedeDeletion reports whether catalogs[i] may be the last that has some group.
+// MayPrecedeDeletion reports whether catalogs[i] may be the last that contains some group.
 func MayPrecedeDeletion(catalogs []Piece, i int) bool {
-	// The mark in a key may be one catalog late (see deletionMark), so only the catalog after the
+	// The mark in a key may be one catalog late (see DeletionMark), so only the catalog after the
 	// next one shows that nothing was deleted.
 	return i+2 >= len(catalogs) || catalogs[i].Revision != catalogs[i+2].Revision
 }

@@ -12,7 +12,7 @@ import (
 type Chain struct {
 	Base    Piece
 	Changes []Piece
-	// End has the index, the revision and the time that the chain reaches.
+	// End holds the index, the revision and the time that the chain reaches.
 	End records.Extent
 	// AfterGap is the first piece beyond the end of the chain, or nil if there is none. The
 	// commands between the two are missing.
@@ -38,9 +38,9 @@ func (c *Chain) followChanges(changes []Piece) {
 			break
 		}
 		p.after = c.End.To
-		// If p is more than ordinarySkew older than the piece before it, the leader's clock has
-		// been set back. The chain's end then takes p's lower time. Otherwise one wrong time in the
-		// future would remain the chain's end, whatever follows.
+		// If p is more than OrdinarySkew older than the piece before it, the leader's clock was set
+		// back. The chain's end then takes p's lower time. Otherwise one wrong time in the future
+		// would remain the chain's end, whatever follows.
 		if n := len(c.Changes); n > 0 && p.Last < c.Changes[n-1].Last-OrdinarySkew {
 			c.End.Last = p.Last
 		}
@@ -125,7 +125,8 @@ func (history *History) Stages() (stages []Chain) {
 // GapError returns the error for a moment that lies in the gap after c.
 func (c *Chain) GapError() error {
 	return fmt.Errorf(
-		"%w: nothing leads from revision %d at %s to the object %s of %s; objects are missing, or the backup was restarted, "+
+		"%w: nothing leads from revision %d at %s to the object %s of %s; "+
+			"objects are missing, or the backup was restarted, "+
 			"or the bucket was unreachable for too long",
 		ErrNoMoment,
 		c.End.Revision,
@@ -145,16 +146,17 @@ func (c *Chain) PiecesUpTo(m Moment) []Piece {
 	return append([]Piece{c.Base}, changes...)
 }
 
-// PiecesAfter returns those of a chain's changes that a replay still needs when it is at index.
+// PiecesAfter returns the changes that a replay of their chain still needs when it is at index.
 func PiecesAfter(changes []Piece, index wire.Index) []Piece {
 	rest := slices.DeleteFunc(slices.Clone(changes), func(p Piece) bool { return p.To <= index })
 	if len(rest) > 0 {
-		// The first piece may begin with commands that the replay has already applied.
+		// The first piece may begin with commands that the replay already applied.
 		rest[0].after = index
 	}
 	return rest
 }
 
+// StoredBytes returns the size of the pieces in the bucket.
 func StoredBytes(pieces []Piece) (n int64) {
 	for _, p := range pieces {
 		n += p.Size()

@@ -82,6 +82,7 @@
 //	catalogs.go           reading the saved catalogs
 //	catalogparts.go       the objects that a saved catalog needs
 //	tenures.go            the last saved row of a keyspace
+//	oldcatalogs.go        whether a catalog is old enough to be without tenures
 //	nameowners.go         the order in which groups owned a name
 //	nameowners_level8.go  that order for keyspaces that lost their name without a tenure
 //	resumed_level8.go     keyspaces that were resumed, and so have two histories

@@ -9,10 +9,10 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// expiryCheck tells a group whose data has expired from one whose data is lost. The retention
-// removes all data of a group only when the marker of its deletion (records.KindEnded) is older
-// than the retention period. It removes that marker too, but the inventory or an intent still has
-// its time.
+// expiryCheck tells a group whose data expired from one whose data is lost. The retention removes
+// all data of a group only when the marker of its deletion (records.KindEnded) is older than the
+// retention period. It removes that marker too, but the inventory or an intent still records its
+// time.
 type expiryCheck struct {
 	reader *Reader
 	// view is a catalog, or nil if none can be read.
@@ -21,13 +21,13 @@ type expiryCheck struct {
 	intents []records.Extent
 }
 
+// NewExpiryCheck returns a check that takes deletions and the retention period from view.
 func (r *Reader) NewExpiryCheck(view *catalog.View) *expiryCheck {
 	return &expiryCheck{reader: r, view: view}
 }
 
-// HasExpired reports whether the retention may have removed all data of a history, which is given
-// as the inventory has it. Without a catalog the retention period is unknown, so any marker will
-// do.
+// HasExpired reports whether the retention may have removed all data of a history, as the inventory
+// lists it. Without a catalog the retention period is unknown, so any marker will do.
 func (c *expiryCheck) HasExpired(ctx context.Context, recorded *History) (bool, error) {
 	id := recorded.ID()
 	if c.view != nil && !IsDeleted(c.view, id.Group) {

@@ -12,7 +12,7 @@ import (
 )
 
 // CompareExtents orders extents by name and kind, and then by position in the log. Of two extents
-// that begin at the same index, the shorter comes first. It was shipped earlier, so its times are
+// that begin at the same index, the shorter comes first. It was uploaded earlier, so its times are
 // closer to when its commands were made.
 func CompareExtents(a, b records.Extent) int {
 	return cmp.Or(
@@ -25,7 +25,7 @@ func CompareExtents(a, b records.Extent) int {
 	)
 }
 
-// startOf returns the From of an extent as far as it counts for the order. That of a snapshot only
+// startOf returns the From of an extent as far as it counts for the order. A snapshot's From only
 // says how it is stored.
 func startOf(kind records.Kind, from wire.Index) wire.Index {
 	if kind == records.KindSnapshot {
@@ -44,6 +44,7 @@ func ExtentOf(sections []records.LocatedSection) records.Extent {
 	return e
 }
 
+// AbbreviateNames joins the first few names for a message, and counts the others.
 func AbbreviateNames(names []string) string {
 	const maxCount = 4
 	if len(names) > maxCount {
@@ -52,10 +53,11 @@ func AbbreviateNames(names []string) string {
 	return strings.Join(names, ", ")
 }
 
+// DayMillis is a day in milliseconds.
 const DayMillis = 24 * 60 * 60 * 1000
 
-// IsDeleted reports whether the catalog v marks the group as deleted, or has already dropped the
-// record of its deletion.
+// IsDeleted reports whether the catalog v marks the group as deleted, or already dropped the record
+// of its deletion.
 func IsDeleted(v *catalog.View, id flotilla.GroupID) bool {
 	g, _ := v.FindGroup(id)
 	return g.Deleted || v.Swept(id)

@@ -17,14 +17,14 @@ import (
 // caller starts its read again.
 var ErrGarbled = errors.New("it was corrupted in transit")
 
-// PieceID identifies a piece, which is one stored part of a keyspace's backup. A piece is either a
-// whole object in the bucket, or one section of a pack. offset is the section's offset, or -1 for a
-// whole object.
+// PieceID identifies a piece. Offset is the offset of its section in a pack, or -1 for a whole
+// object.
 type PieceID struct {
 	Key    string
 	Offset int64
 }
 
+// ID returns the id of p.
 func (p *Piece) ID() PieceID {
 	if p.Packed != nil {
 		return PieceID{p.Object.Key, p.Packed.Offset}
@@ -33,9 +33,9 @@ func (p *Piece) ID() PieceID {
 }
 
 // PieceError says that one piece is unusable, while the rest of the backup may be fine. A restore
-// then looks for a way around that piece (see fallback).
+// then looks for a way around that piece (see fallback in package read).
 //
-// When the read of a piece fails, classify decides between three outcomes:
+// When the read of a piece fails, Classify decides between three outcomes:
 //
 //   - A *PieceError, if the piece is damaged, does not belong to this backup (ErrForeign), or
 //     cannot be decrypted (ErrKey). It is also the outcome if the bucket delivers other objects but
@@ -50,8 +50,8 @@ type PieceError struct {
 	error
 	Piece PieceID
 	// Bad lists the unusable sections of the piece, and intact lists the others. Each section is
-	// represented as a piece of its own. If the damage was not narrowed down, bad holds the
-	// whole piece.
+	// represented as a piece of its own. If the damage was not narrowed down, Bad holds the whole
+	// piece.
 	Bad, Intact []Piece
 }
 
@@ -59,11 +59,12 @@ type PieceError struct {
 // downloaded.
 func (f *PieceError) Unwrap() error { return f.error }
 
+// IsPieceError reports whether err wraps a *PieceError.
 func IsPieceError(err error) bool { return errors.As(err, new(*PieceError)) }
 
 // IsUnsound reports whether an error of a Reader is due to damaged or missing data in the backup.
 // Besides an unusable object, these cases count:
-//   - ErrNoMoment: the backup lacks the keyspace, or the requested point in time.
+//   - ErrNoMoment: the backup does not contain the keyspace, or the requested point in time.
 //   - ErrDiffers: replaying the backup gives another hash than the keyspace had.
 //   - records.ErrChanges: the stored commands cannot be read.
 //
@@ -75,14 +76,14 @@ func IsUnsound(err error) bool {
 		errors.Is(err, records.ErrChanges)
 }
 
-// Classify takes the error with which reading p has failed. It returns a *PieceError if the piece
+// Classify takes the error with which reading p failed. It returns a *PieceError if the piece
 // itself is the cause, and another error otherwise.
 func (r *Reader) Classify(ctx context.Context, p Piece, err error) error {
 	failure := &PieceError{error: &ObjectError{p.Object.Key, err}, Piece: p.ID(), Bad: []Piece{p}}
 	switch {
 	case IsPieceError(err) || errors.As(err, new(*ObjectError)):
-		// The error is already classified. It concerns another piece: a base (a full copy of the
-		// keyspace) that was read while p was being read.
+		// The error is already classified. It concerns another piece: a base that was read while p
+		// was being read.
 		return err
 	case errors.Is(err, bucket.ErrMissing) || errors.Is(err, ErrMixed):
 		// These give a plain *ObjectError, so that the caller does not look for a way around
@@ -95,7 +96,7 @@ func (r *Reader) Classify(ctx context.Context, p Piece, err error) error {
 	}
 
 	failure.error = fmt.Errorf("read %s: %w", p.Object.Key, err)
-	// ErrUndelivered means that the download has failed. The piece is blamed for that only if the
+	// ErrUndelivered means that the download failed. The piece is blamed for that only if the
 	// bucket works otherwise.
 	if errors.Is(err, ErrUndelivered) && r.bucketResponds(ctx) {
 		return failure
@@ -117,7 +118,7 @@ func (r *Reader) bucketResponds(ctx context.Context) bool {
 }
 
 // confirmDamage downloads a piece that seems damaged again, and compares the checksum of each
-// section. It returns failure with the sections sorted into failure.bad and failure.intact. If no
+// section. It returns failure with the sections sorted into failure.Bad and failure.Intact. If no
 // section is damaged, it returns ErrGarbled.
 func (r *Reader) confirmDamage(ctx context.Context, p Piece, failure *PieceError) (err error) {
 	// Bypass the local cache of packs, whose copy may be the damaged one.
@@ -159,7 +160,7 @@ func (r *Reader) confirmDamage(ctx context.Context, p Piece, failure *PieceError
 }
 
 // BadSections downloads adjacent sections of the object with the name key, and returns those with a
-// wrong checksum. The checksums cover the stored bytes, so nothing has to be decrypted.
+// wrong checksum. The checksums cover the stored bytes, so nothing needs to be decrypted.
 func BadSections(
 	ctx context.Context,
 	b bucket.Bucket,
@@ -178,7 +179,7 @@ func BadSections(
 	return BadSectionsIn(body, sections)
 }
 
-// BadSectionsIn is like badSections, but reads the bytes of the sections from stored.
+// BadSectionsIn is like BadSections, but reads the bytes of the sections from stored.
 func BadSectionsIn(stored io.Reader, sections []records.LocatedSection) (bad []records.LocatedSection, _ error) {
 	for _, s := range sections {
 		sum := sha256.New()
@@ -194,7 +195,7 @@ func BadSectionsIn(stored io.Reader, sections []records.LocatedSection) (bad []r
 
 // ErrHole means that commands are missing between two sections of an object, although the checksums
 // of the sections are right.
-var ErrHole = fmt.Errorf("%w: it lacks the commands", ErrDamaged)
+var ErrHole = fmt.Errorf("%w: it is missing the commands", ErrDamaged)
 
 // ErrDiffers says that the commands in a backup do not lead to the state that the keyspace had.
 var ErrDiffers = errors.New("the hashes differ")

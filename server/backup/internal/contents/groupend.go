@@ -9,10 +9,10 @@ import (
 // GroupEnd is the end of one group's history in one timeline.
 type GroupEnd struct {
 	Last Piece
-	// NameOwner places the group among those of its name.
+	// Owner orders the group among the owners of its name.
 	Owner NameOwner
-	// Revision is the highest revision of all the group's pieces. deleted is true if the backup has
-	// recorded that the group was deleted.
+	// Revision is the highest revision of all the group's pieces. Deleted is true if the backup
+	// records that the group was deleted.
 	Revision int64
 	Deleted  bool
 }

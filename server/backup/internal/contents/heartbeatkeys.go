@@ -20,7 +20,7 @@ import (
 // heartbeat moves through a series of keys, its generations, and the beat under the highest one
 // counts. Generation 0 is the key that programs below level 11 read and write.
 //
-// A sender takes the next generation from what it has just read, and only ever adds one. So two
+// A sender takes the next generation from what it just read, and only ever adds one. So two
 // clusters that both beat meet at one key, and a reader follows the heartbeat without a listing.
 
 const (
@@ -43,7 +43,8 @@ type StoredBeat struct {
 	Generation uint64
 }
 
-// HeartbeatKeys are the objects of one cluster's heartbeat. place is the backup location.
+// HeartbeatKeys are the objects of one cluster's heartbeat. Location is the URL of the backup
+// location.
 type HeartbeatKeys struct {
 	Bucket   bucket.Bucket
 	Cluster  wire.ClusterID
@@ -73,10 +74,10 @@ func (k HeartbeatKeys) Find(ctx context.Context) (StoredBeat, error) {
 func (k HeartbeatKeys) follow(ctx context.Context, last StoredBeat) (StoredBeat, error) {
 	beat, found, err := k.Get(ctx, last.Generation)
 	if err != nil || !found {
-		// The key may be one that the heartbeat has left, and then does not matter.
+		// The key may be one that the heartbeat left, and then does not matter.
 		return k.Find(ctx)
 	}
-	// A key that has just got a beat is in use, unless it only mirrors a later one.
+	// A key that just got a beat is in use, unless it only mirrors a later one.
 	if beat.Token != last.Token && !beat.Stopped && beat.Generation > 0 {
 		return beat, nil
 	}
@@ -91,8 +92,8 @@ func (k HeartbeatKeys) follow(ctx context.Context, last StoredBeat) (StoredBeat,
 	}
 }
 
-// Get reads one generation. An object that the bucket has archived gives a beat without a token,
-// since only old objects are archived.
+// Get reads one generation. An object that the bucket archived gives a beat without a token, since
+// only old objects are archived.
 func (k HeartbeatKeys) Get(ctx context.Context, generation uint64) (_ StoredBeat, found bool, _ error) {
 	object, err := k.download(ctx, generation)
 	beat, isIntact := records.DecodeHeartbeat(object)
@@ -106,7 +107,8 @@ func (k HeartbeatKeys) Get(ctx context.Context, generation uint64) (_ StoredBeat
 	case err == nil:
 		err = errHeartbeatDamaged
 	}
-	return StoredBeat{}, false, fmt.Errorf("cannot read the heartbeat %s (if only that object fails, allow reading it, "+
+	return StoredBeat{}, false, fmt.Errorf("cannot read the heartbeat %s (if only that object fails, "+
+		"allow reading it, "+
 		"or make sure that no other cluster uses this location and delete it): %w", k.Name(generation), err)
 }
 
@@ -119,7 +121,7 @@ func (k HeartbeatKeys) download(ctx context.Context, generation uint64) ([]byte,
 	return io.ReadAll(body)
 }
 
-// List returns the generations above after that the bucket has.
+// List returns the generations above after that the bucket contains.
 func (k HeartbeatKeys) List(ctx context.Context, after uint64) (generations []uint64, _ error) {
 	folder, start := records.HeartbeatsFolder(k.Cluster), ""
 	if after > 0 {
@@ -127,7 +129,8 @@ func (k HeartbeatKeys) List(ctx context.Context, after uint64) (generations []ui
 	}
 	for o, err := range k.Bucket.List(storage.PastDeleted(ctx, start), folder) {
 		if err != nil {
-			return nil, fmt.Errorf("cannot list the heartbeats in %s/%s: %w", strings.TrimSuffix(k.Location, "/"), folder, err)
+			return nil, fmt.Errorf("cannot list the heartbeats in %s/%s: %w",
+				strings.TrimSuffix(k.Location, "/"), folder, err)
 		}
 		if generation, ours := records.HeartbeatGeneration(k.Cluster, o.Key); ours && generation > after {
 			generations = append(generations, generation)
@@ -136,6 +139,7 @@ func (k HeartbeatKeys) List(ctx context.Context, after uint64) (generations []ui
 	return generations, nil
 }
 
+// Put stores beat under the key of its generation.
 func (k HeartbeatKeys) Put(ctx context.Context, beat StoredBeat) error {
 	key := records.HeartbeatKey(k.Cluster, beat.Generation)
 	if err := k.Bucket.Put(ctx, key, bytes.NewReader(beat.Encode())); err != nil {
@@ -144,8 +148,8 @@ func (k HeartbeatKeys) Put(ctx context.Context, beat StoredBeat) error {
 	return nil
 }
 
-// Sweep deletes the generations above after that the heartbeat has left, now that it has gone from
-// read to stored. The one before stored stays, so that a listing during a change finds some beat.
+// Sweep deletes the generations above after that the heartbeat left, now that it moved from read to
+// stored. The one before stored stays, so that a listing during a change finds some beat.
 func (k HeartbeatKeys) Sweep(ctx context.Context, read, stored StoredBeat, after uint64) error {
 	generations, err := k.List(ctx, after)
 	if err != nil {
@@ -153,7 +157,7 @@ func (k HeartbeatKeys) Sweep(ctx context.Context, read, stored StoredBeat, after
 	}
 	var keys []string
 	for _, generation := range generations {
-		// A cluster below level 11 has taken over from one above it, whose keys would hide its own.
+		// A cluster below level 11 took over from one above it, whose keys would hide its own.
 		if generation+1 < stored.Generation || stored.Generation == 0 {
 			keys = append(keys, records.HeartbeatKey(k.Cluster, generation))
 		}
@@ -167,7 +171,7 @@ func (k HeartbeatKeys) Sweep(ctx context.Context, read, stored StoredBeat, after
 	return k.Bucket.Delete(ctx, keys)
 }
 
-// SentBeat is the last beat that a node has tried to store at a location.
+// SentBeat is the last beat that a node tried to store at a location.
 type SentBeat struct {
 	StoredBeat
 	HasFailed bool
@@ -188,7 +192,7 @@ func (last SentBeat) NextAfter(read StoredBeat, at level.Level) (next StoredBeat
 		// The uploads that are still under way count too.
 		next.Versions = max(next.Versions, last.Versions)
 	}
-	// A key that has refused a beat may be full, whatever the count says.
+	// A key that refused a beat may be full, whatever the count says.
 	wasRefused := last.HasFailed && last.Generation == read.Generation
 	if read.Generation == 0 || next.Versions >= MaxKeyVersions || wasRefused {
 		next.Generation, next.Versions = read.Generation+1, 0
@@ -200,7 +204,7 @@ func (last SentBeat) NextAfter(read StoredBeat, at level.Level) (next StoredBeat
 	return next
 }
 
-// Mirror returns the beat as generation 0 has it.
+// Mirror returns the beat as it is stored under generation 0.
 func (b StoredBeat) Mirror() StoredBeat {
 	b.Generation, b.Versions, b.IsMirrored = 0, 0, false
 	return b

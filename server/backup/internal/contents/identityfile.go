@@ -22,7 +22,7 @@ import (
 const (
 	// maxIdentityBytes is the largest allowed size of a file of private keys.
 	maxIdentityBytes = 1 << 20
-	// A private key of age begins with identityPrefix, and a file that age has encrypted with
+	// A private key of age begins with identityPrefix, and a file that age encrypted with
 	// encryptedPrefix or armor.Header.
 	identityPrefix, encryptedPrefix = "AGE-SECRET-KEY-", "age-encryption.org/"
 )
@@ -43,7 +43,8 @@ func readIdentities(path string) ([]age.Identity, error) {
 		}
 	}
 	if len(keys) == 0 {
-		return nil, fmt.Errorf("%s has no private key of age, which is a line that begins with %s", path, identityPrefix)
+		return nil, fmt.Errorf("%s has no private key of age, which is a line that begins with %s",
+			path, identityPrefix)
 	}
 	identities, err := age.ParseIdentities(strings.NewReader(strings.Join(keys, "\n")))
 	if err != nil {

@@ -8,8 +8,8 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// IndexCache keeps what readers have learned about each timeline for indexesKeptFor. Stored objects
-// never change, so the next reader has to repeat only the listings. The zero value is ready for
+// IndexCache keeps what readers learned about each timeline for indexesKeptFor. Stored objects
+// never change, so the next reader needs to repeat only the listings. The zero value is ready for
 // use.
 type IndexCache struct {
 	mu      sync.Mutex
@@ -18,20 +18,19 @@ type IndexCache struct {
 	forget *time.Timer
 }
 
-// cachedIndexes is what a Reader has learned about the content of one timeline. packs has the table
-// of contents of each pack. inventory is the timeline's inventory. Neither is modified once it has
-// been read.
+// cachedIndexes is what a Reader learned about the content of one timeline. packs holds the table
+// of contents of each pack. inventory is the timeline's inventory. Neither is modified once it is
+// read.
 type cachedIndexes struct {
 	packs     map[string][]records.LocatedSection
 	inventory *Inventory
 }
 
-// indexesKeptFor is how long the cachedIndexes of one comparison are kept for the next. A
-// recovery compares again after it has restored the keyspaces, which may take minutes.
+// indexesKeptFor is how long the cachedIndexes of one comparison are kept for the next. A recovery
+// compares again after restoring the keyspaces, which may take minutes.
 const indexesKeptFor = 5 * time.Minute
 
-// LendIndexes gives r what an earlier comparison has read of r's timeline, whose id is
-// r.timelineID.
+// LendIndexes gives r what an earlier comparison read of r's timeline, whose id is r.TimelineID.
 func (c *IndexCache) LendIndexes(r *Reader) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -39,7 +38,7 @@ func (c *IndexCache) LendIndexes(r *Reader) {
 }
 
 // Share lets r use the indexes of packs that are kept for the comparisons. The result adds those
-// that r has read since.
+// that r read since.
 func (c *IndexCache) Share(r *Reader) (keep func()) {
 	c.LendIndexes(r)
 	lent := r.inventory
@@ -47,7 +46,7 @@ func (c *IndexCache) Share(r *Reader) (keep func()) {
 	return func() { c.KeepIndexes(&Reader{TimelineID: r.TimelineID, Packs: r.Packs, inventory: lent}) }
 }
 
-// KeepIndexes keeps what r has read for the next comparison.
+// KeepIndexes keeps what r read for the next comparison.
 func (c *IndexCache) KeepIndexes(r *Reader) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -9,17 +9,11 @@ import (
 
 // This file finds two defects of a backup that the checksums of its objects cannot show:
 //
-//   - A keyspace's name is mixed if two different clusters have uploaded data for it into the same
+//   - A keyspace's name is mixed if two different clusters uploaded data for it into the same
 //     folder of the bucket (ErrMixed).
 //   - A keyspace is truncated if its last objects are lost. The rest then looks like an intact,
 //     older backup. Only the keyspace's watermark reveals the loss: it is stored separately, and
 //     says how far the keyspace was uploaded.
-//
-// A history (History) is all that the folder holds of one group under one name. It consists
-// of pieces, which all carry that name and group. A chain is a full copy (the base) with the
-// changes that follow it without a hole. If there are further pieces beyond a hole, chain.AfterGap
-// is the first of them. A Moment is the point to restore to, and its zero value means the
-// latest state.
 
 // DropMixedNames finds the names that are mixed at or before the moment m. It returns an error for
 // each of those names, and the histories of all other names.
@@ -54,7 +48,7 @@ func (a *Account) LostEnd(history *History) error {
 }
 
 // MixtureSearch finds the mixed names while the folder is being listed. It holds the histories of
-// only one name at a time. names collects the mixed names that it has found.
+// only one name at a time. names collects the mixed names that it found.
 type MixtureSearch struct {
 	Reader    *Reader
 	histories []*History

@@ -14,15 +14,14 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// The inventory is a stored list of the objects that the newest states of the keyspaces need. It
-// saves a restore from listing every keyspace's folder in the bucket. Most data is uploaded in
-// packs, and enters the inventory when it is moved from there to the folders.
+// Most data is uploaded in packs, and enters the inventory (see inventory.go) when the packs are
+// sorted.
 //
-// Some objects are uploaded directly to a keyspace's folder instead: a large base (a full copy of
-// the keyspace), and the marker of its deletion. So are all objects of the other groups. A crash
-// could leave such an object out of the inventory. So an intent is stored first, which is a small
-// object that announces the upload. Whoever reads the inventory also lists the intents, and looks
-// for their objects. An intent is deleted once the inventory covers its object.
+// Some objects are uploaded directly to a keyspace's folder instead: a large base, and the marker
+// of its deletion. So are all objects of the other groups. A crash could leave such an object out
+// of the inventory. So an intent is stored first, which is a small object that announces the
+// upload. Whoever reads the inventory also lists the intents, and looks for their objects. An
+// intent is deleted once the inventory covers its object.
 
 // intentLifetime is how long an intent is kept if its object does not appear. No upload takes
 // that long.
@@ -48,7 +47,7 @@ func ListIntents(
 }
 
 // FindUploaded returns the announced objects that exist, but may leave out a snapshot that a later
-// one has made needless. The catalog is saved at each change, and so may have many intents.
+// one made needless. The catalog is saved at each change, and so may have many intents.
 func (r *Reader) FindUploaded(ctx context.Context, intents []records.Extent) ([]Piece, error) {
 	var wanted []records.Extent
 	snapshots := map[wire.GroupID][]records.Extent{}
@@ -59,7 +58,7 @@ func (r *Reader) FindUploaded(ctx context.Context, intents []records.Extent) ([]
 			wanted = append(wanted, e)
 		}
 	}
-	// The last upload may be under way, or have ended with its node, so look for the last two.
+	// The last upload may be under way, or may have ended with its node, so look for the last two.
 	older := map[wire.GroupID][]records.Extent{}
 	for id, all := range snapshots {
 		cut := max(len(all)-2, 0)
@@ -86,7 +85,7 @@ const FewNames = 4
 
 // findAnnounced returns the announced objects that exist. It normally looks for each with a listing
 // whose prefix is the object's key. But an upload that keeps failing leaves many intents. So if a
-// group has more than fewNames of them, findAnnounced lists that group's folder instead.
+// group has more than FewNames of them, findAnnounced lists that group's folder instead.
 func (r *Reader) findAnnounced(ctx context.Context, intents []records.Extent) ([]Piece, error) {
 	byFolder := map[string][]string{}
 	for _, e := range intents {
@@ -103,8 +102,8 @@ func (r *Reader) findAnnounced(ctx context.Context, intents []records.Extent) ([
 	return r.ListPieces(ctx, prefixes)
 }
 
-// DeleteFulfilled deletes the intents that are not needed any more, given that the inventory v has
-// been stored. An intent is not needed in three cases:
+// DeleteFulfilled deletes the intents that are not needed any more, given that the inventory v is
+// stored. An intent is not needed in three cases:
 //   - v lists its object.
 //   - v lists a later base or snapshot of its group, and the intent is not for a marker of
 //     deletion (records.KindEnded).

@@ -14,8 +14,8 @@ const (
 	// IdleAuditInterval is how often the folder is audited while the nodes upload nothing.
 	IdleAuditInterval = 24 * time.Hour
 
-	// HeartbeatInterval is the time between two beats. A heartbeat that has not advanced for
-	// heartbeatLapse has stopped.
+	// HeartbeatInterval is the time between two beats. A heartbeat that does not advance for
+	// HeartbeatLapse counts as stopped.
 	HeartbeatInterval = time.Duration(heartbeat.Interval) * time.Millisecond
 	HeartbeatLapse    = time.Duration(heartbeat.Lapse) * time.Millisecond
 	// HeartbeatPoll is how often a node checks whether a beat is due, and how often a node or a

@@ -20,32 +20,29 @@ import (
 )
 
 // The inventory is a stored list of the objects that are needed to restore the newest state of each
-// group. It saves a recovery from listing the groups' folders, which grow with the backup's
-// age (DESIGN.md#the-inventory). These words are used:
-//   - A base is a full copy of a keyspace. The newest state needs only the last base, and the
-//     changes after it. A group that is not a keyspace needs its last snapshot (see snapshots.go).
+// group. It saves a recovery from listing the groups' folders, which grow with the backup's age
+// (DESIGN.md#the-inventory). For a keyspace, that is the last base and the changes after it. For
+// any other group it is the last snapshot (see snapshots.go). These are the terms:
 //   - An intent is a small object that announces a direct upload to a group's folder.
-//   - An audit is a periodic check that lists all folders, and stores a new inventory.
+//   - An audit lists all folders, and stores a new inventory.
 //   - A part is one object in records.InventoryFolder. The inventory is the union of its parts.
-//   - A timeline is one history of the cluster in the bucket, and names its top folder.
 //
 // Every object of the newest state can be found through a pack, an intent or a part. These rules
 // keep that true through crashes, and with several coordinators:
-//  1. Sorting adds a part that lists the objects that it has stored. Only then does it delete
-//     the packs.
+//  1. Sorting adds a part that lists the objects that it stored. Only then does it delete the
+//     packs.
 //  2. Any other upload to a group's folder stores an intent first (see intents.go).
-//  3. A part is deleted only after a new part has been stored that covers it. A merge ensures that
-//     by reading the old part. An audit does so by listing the folders after it has seen the
-//     old part.
+//  3. A part is deleted only after a new part is stored that covers it. A merge ensures that by
+//     reading the old part. An audit does so by listing the folders after seeing the old part.
 //  4. A reader looks at the packs and the intents first, and at the parts last.
 //
-// A folder may have objects from before its inventory, such as those of version 0.5. So the
-// inventory is used only if one of its parts is marked complete. That mark says that the part
+// A folder may have objects from before its inventory, such as the ones that version 0.5 stored. So
+// the inventory is used only if one of its parts is marked complete. That mark says that the part
 // derives from a listing of the folders. Tools that copy a backup follow none of the rules, so the
 // mark is a seal, which a copy breaks (see seal.go).
 //
-// The inventory goes on listing a lost object, which is how readers know of the loss (see uploads).
-// So a reader that meets any fault falls back on listing the folders.
+// The inventory continues to list a lost object, which is how readers know of the loss (see
+// uploads). So a reader that meets any fault falls back on listing the folders.
 
 // undeliveredPartKept is the age up to which a part that cannot be downloaded is not replaced.
 // Readers list the folders while it is there.
@@ -55,7 +52,7 @@ const undeliveredPartKept = 3 * IdleAuditInterval
 type Scope bool
 
 const (
-	// With wholeHistory, a reader lists the folders. With newestState, it uses the inventory if
+	// With WholeHistory, a reader lists the folders. With NewestState, it uses the inventory if
 	// that is complete, and then may not see what precedes the last base of each group.
 	WholeHistory Scope = false
 	NewestState  Scope = true
@@ -65,17 +62,18 @@ const (
 type Inventory struct {
 	Complete bool
 	Entries  map[records.HistoryID][]records.InventoryEntry
-	// disordered has the histories for which records.InventoryHistory.Disordered is set.
+	// disordered lists the histories for which records.InventoryHistory.Disordered is set.
 	disordered map[records.HistoryID]bool
 	// Replaces are the parts that may be deleted once this inventory is stored.
 	Replaces []bucket.Object
-	// Undelivered has the keys of those that could not be downloaded, but may be intact.
+	// Undelivered lists the keys of the parts that could not be downloaded, but may be intact.
 	Undelivered []string
-	// sealBroken says that the inventory would be complete, but a seal does not fit.
-	// rolledBack says that it would be complete, but lacks the part that was stored last.
+	// sealBroken says that the inventory would be complete, but a seal does not fit. rolledBack
+	// says that it would be complete, but is missing the part that was stored last.
 	sealBroken, rolledBack bool
 }
 
+// NewInventory returns an empty inventory that is not complete.
 func NewInventory() *Inventory {
 	return &Inventory{
 		Entries:    map[records.HistoryID][]records.InventoryEntry{},
@@ -83,8 +81,8 @@ func NewInventory() *Inventory {
 	}
 }
 
-// Add records those of the pieces that are objects in the folder of a group. It skips sections of
-// packs, and the markers of records.KindBegan.
+// Add records the pieces that are objects in the folder of a group. It skips sections of packs, and
+// the markers of records.KindBegan.
 func (v *Inventory) Add(pieces ...Piece) {
 	changed := map[records.HistoryID]bool{}
 	for _, p := range pieces {
@@ -97,7 +95,7 @@ func (v *Inventory) Add(pieces ...Piece) {
 
 	for id := range changed {
 		v.Entries[id] = sortedEntries(v.Entries[id])
-		// No keyspace can have this name, so flotilla has not made the folder.
+		// No keyspace can have this name, so flotilla did not make the folder.
 		if id.Name != "" && catalog.CheckKeyspaceName(id.Name) != nil {
 			delete(v.Entries, id)
 		}
@@ -105,7 +103,7 @@ func (v *Inventory) Add(pieces ...Piece) {
 }
 
 // Trim drops the entries of a history that end before its last base. It first notes whether their
-// times are out of order, so it must be called only if the inventory has the whole end of the
+// times are out of order, so it must be called only if the inventory contains the whole end of the
 // history. These entries stay:
 //   - The marker of the keyspace's deletion (records.KindEnded).
 //   - Changes that end exactly at the base, because they have the time of its last command.
@@ -130,7 +128,7 @@ func (v *Inventory) Trim(id records.HistoryID) {
 		return
 	}
 
-	// The timeline is only a part of the pieces' keys, which a timeline ignores.
+	// The timeline's id only affects the pieces' keys, which a TimeOrder ignores.
 	times := NewTimeOrder(&History{v.Pieces(wire.ClusterID{}, id)})
 	if len(times.Falls()) > 0 {
 		v.disordered[id] = true
@@ -184,7 +182,7 @@ func EntryOf(p Piece) records.InventoryEntry {
 	}
 }
 
-// pieceOf is the reverse of entryOf.
+// pieceOf is the reverse of EntryOf.
 func pieceOf(timeline wire.ClusterID, id records.HistoryID, x records.InventoryEntry) Piece {
 	e := records.Extent{
 		Kind:     x.Kind,
@@ -249,6 +247,7 @@ func (v *Inventory) Store(ctx context.Context, b bucket.Bucket, timeline wire.Cl
 	return v.DeleteReplaced(ctx, b)
 }
 
+// DeleteReplaced deletes the parts that v replaces. v must be stored already.
 func (v *Inventory) DeleteReplaced(ctx context.Context, b bucket.Bucket) error {
 	var keys []string
 	for _, o := range v.Replaces {
@@ -264,6 +263,7 @@ func (v *Inventory) DeleteReplaced(ctx context.Context, b bucket.Bucket) error {
 	return b.Delete(ctx, keys)
 }
 
+// ListInventory returns the objects that store the parts of a timeline's inventory.
 func ListInventory(ctx context.Context, b bucket.Bucket, timeline wire.ClusterID) (parts []bucket.Object, _ error) {
 	for o, err := range b.List(ctx, records.InventoryFolder(timeline)) {
 		if err != nil {
@@ -280,10 +280,10 @@ func ListInventory(ctx context.Context, b bucket.Bucket, timeline wire.ClusterID
 var ErrInventoryUnusable = errors.New("the inventory cannot be used until the next audit")
 
 // ReadInventory returns the union of the parts, and caches it in r for the next call. A listing is
-// not atomic: during a merge it may miss both an old part and the new one. So readInventory lists
-// the parts again after reading them, and starts over if they have changed, up to rereads times.
+// not atomic: during a merge it may miss both an old part and the new one. So ReadInventory lists
+// the parts again after reading them, and starts over if they changed, up to rereads times.
 //
-// With errInventoryUnusable it returns the union of the parts that it could read. That is not
+// With ErrInventoryUnusable it returns the union of the parts that it could read. That is not
 // complete, but still shows what was uploaded.
 func (r *Reader) ReadInventory(ctx context.Context) (*Inventory, error) {
 	parts, err := ListInventory(ctx, r.Bucket, r.TimelineID)
@@ -319,12 +319,13 @@ func (r *Reader) ReadInventory(ctx context.Context) (*Inventory, error) {
 	return v, ErrInventoryUnusable
 }
 
-// A folder has a few parts, unless it is a replica that keeps deleted objects. From manyParts on,
-// a reader begins with the newestParts, which usually include the last merge and its seal.
+// A folder contains a few parts, unless it is a replica that keeps deleted objects. From ManyParts
+// on, a reader begins with the NewestParts, which usually include the last merge and its seal.
 const ManyParts, NewestParts = 16, 8
 
-// readNeededParts is readParts, but leaves out the older parts of a copy that has many. A copy's
-// inventory only shows what was uploaded, and each merge has carried that over into a newer part.
+// readNeededParts is readParts, but leaves out the older parts of a copy that contains many. A
+// copy's inventory only shows what was uploaded, and each merge carried that over into a newer
+// part.
 func (r *Reader) readNeededParts(ctx context.Context, parts []bucket.Object) (*Inventory, error) {
 	if len(parts) >= ManyParts {
 		v, err := r.readParts(ctx, parts[len(parts)-NewestParts:])
@@ -336,7 +337,7 @@ func (r *Reader) readNeededParts(ctx context.Context, parts []bucket.Object) (*I
 	return r.readParts(ctx, parts)
 }
 
-// readParts downloads the parts, and returns their union. It goes on after a part that cannot be
+// readParts downloads the parts, and returns their union. It continues after a part that cannot be
 // used, and then returns the first such error with a union that is not complete.
 func (r *Reader) readParts(ctx context.Context, parts []bucket.Object) (*Inventory, error) {
 	v := NewInventory()
@@ -416,7 +417,7 @@ func (v *Inventory) merge(histories []records.InventoryHistory) {
 // eachSorted calls visit for each history in the folders of the keyspaces, which excludes what is
 // still in packs. name selects one keyspace, or all if it is empty. Histories of the same name are
 // visited one after another. If the inventory was used instead of a listing, eachSorted sets
-// r.usedInventory.
+// r.UsedInventory.
 func (r *Reader) eachSorted(ctx context.Context, name string, need Scope, visit func(*History) error) error {
 	if need == NewestState {
 		v, err := r.currentInventory(ctx, records.KeyspacesFolder(r.TimelineID, name))
@@ -435,8 +436,8 @@ func (r *Reader) eachSorted(ctx context.Context, name string, need Scope, visit 
 	return EachHistory(ctx, r.Bucket, r.TimelineID, records.KeyspacesFolder(r.TimelineID, name), visit)
 }
 
-// currentInventory returns the inventory. If it is complete, the objects that intents have
-// announced below folder, and that exist, are added to it.
+// currentInventory returns the inventory. If it is complete, the objects that intents announced
+// below folder, and that exist, are added to it.
 func (r *Reader) currentInventory(ctx context.Context, folder string) (*Inventory, error) {
 	intents, err := ListIntents(ctx, r.Bucket, r.TimelineID, folder)
 	if err != nil {
@@ -450,7 +451,7 @@ func (r *Reader) currentInventory(ctx context.Context, folder string) (*Inventor
 	return v.With(uploaded), err
 }
 
-// With returns a copy of the inventory that also has the pieces. A complete one is trimmed.
+// With returns a copy of the inventory that also contains the pieces. A complete one is trimmed.
 func (v *Inventory) With(pieces []Piece) *Inventory {
 	more := new(*v)
 	more.Entries, more.disordered = maps.Clone(v.Entries), maps.Clone(v.disordered)

@@ -15,21 +15,21 @@ import (
 
 // Piece is one stored part of a group's history. It is either a whole object in the group's folder,
 // or one section of a pack. Its extent says what it covers: the log indexes after From up to To,
-// the Revision at To, and the times from First to Last in Unix milliseconds. For a base, which is a
-// full copy of the state, Last is the time of that state.
+// the Revision at To, and the times from First to Last in Unix milliseconds. For a base, Last is
+// the time of that state.
 type Piece struct {
 	records.Extent
 	Object bucket.Object
 	// Packed is set for a section of a pack.
 	Packed *records.LocatedSection
 	// after is set when the piece is one of the changes of a chain. It is the index that the chain
-	// has reached before this piece. An object in a folder may consist of several sections, and a
+	// reached before this piece. An object in a folder may consist of several sections, and a
 	// replay skips those that end at or before this index. They are not needed, and may be
 	// encrypted to another key.
 	after wire.Index
 	// Unusable, if set, is the result of every attempt to read the piece (see withLost).
 	Unusable error
-	// Spare, unless it is zero, is a second object with the same catalog (see withSparesFolded).
+	// Spare, unless it is zero, is a second object with the same catalog (see WithSparesFolded).
 	Spare bucket.Object
 }
 
@@ -52,15 +52,16 @@ type Piece struct {
 // only shortens a replay.
 //
 // Invariants:
-//   - All pieces have the same Group and Name. A history from a listing has at least one piece.
-//   - The pieces are in no particular order. ofKind sorts them.
-//   - Pieces may overlap or repeat, because a new leader may ship commands again. Overlapping
+//   - All pieces have the same Group and Name. A history from a listing contains at least one
+//     piece.
+//   - The pieces are in no particular order. OfKind sorts them.
+//   - Pieces may overlap or repeat, because a new leader may upload commands again. Overlapping
 //     pieces agree, unless the folder mixes two histories (see ErrMixed).
 type History struct{ Pieces []Piece }
 
 // EachHistory lists a folder, and calls visit with the history of each group in it. timeline is the
 // id under which the cluster's objects are stored, and objects with other keys are ignored.
-// eachHistory does not look into packs.
+// EachHistory does not look into packs.
 func EachHistory(
 	ctx context.Context,
 	b bucket.Bucket,
@@ -114,17 +115,18 @@ type Moment struct {
 	Revision int64
 }
 
-// ErrNoMoment says that the backup does not have a keyspace, or not at the moment that was
-// asked for.
+// ErrNoMoment says that the backup does not contain a keyspace, or not at the moment that was asked
+// for.
 var ErrNoMoment = errors.New("not found in the backup")
 
+// TimeAt converts Unix milliseconds to a time in UTC.
 func TimeAt(ms int64) time.Time { return time.UnixMilli(ms).UTC() }
 
 // FormatTime formats a time for a message. It keeps the milliseconds, so that a user who gives that
 // time as a Moment gets the same state.
 func FormatTime(ms int64) string { return TimeAt(ms).Format("2006-01-02T15:04:05.000Z07:00") }
 
-// ChooseChain returns the chain that reaches m with the shortest replay. histories are those of one
+// ChooseChain returns the chain that reaches m with the shortest replay. histories belong to one
 // name, oldest first. It tries the newest history first, and in each history the newest base that
 // is not later than m.
 func ChooseChain(histories []*History, m Moment) (Chain, error) {
@@ -135,23 +137,23 @@ func ChooseChain(histories []*History, m Moment) (Chain, error) {
 		}
 
 		// If this history's keyspace had the name at the moment m, an earlier history would be the
-		// wrong keyspace, so fail. The exception is a time that the user has copied from the list
-		// of an earlier history's spans.
+		// wrong keyspace, so fail. The exception is a time that the user copied from the list of an
+		// earlier history's spans.
 		if history.isMissingBaseFor(m) && !slices.ContainsFunc(histories[:historyIndex], m.isListedFor) {
 			return Chain{}, fmt.Errorf("%w: the base snapshot for that time has expired, is missing, "+
-				"or was not taken yet; it has %s%s",
+				"or was not taken yet; it contains %s%s",
 				ErrNoMoment, DescribeSpans([]*History{history}), offerEarlier(histories[:historyIndex], m))
 		}
 	}
 	if m.precedesAll(histories) {
-		return Chain{}, fmt.Errorf("%w: %s is too early, so choose a later time: it has %s",
+		return Chain{}, fmt.Errorf("%w: %s is too early, so choose a later time: it contains %s",
 			ErrNoMoment, FormatTime(m.Time.UnixMilli()), DescribeSpans(histories))
 	}
-	return Chain{}, fmt.Errorf("%w: it has %s", ErrNoMoment, DescribeSpans(histories))
+	return Chain{}, fmt.Errorf("%w: it contains %s", ErrNoMoment, DescribeSpans(histories))
 }
 
 // offerEarlier returns the end of a refusal, which says how to get m from the last of the earlier
-// histories of a name, or "" if that cannot give it. The backup knows only roughly when a name has
+// histories of a name, or "" if that cannot give it. The backup knows only roughly when a name
 // passed on, so the user may know better.
 func offerEarlier(earlier []*History, m Moment) string {
 	if len(earlier) == 0 {
@@ -161,7 +163,8 @@ func offerEarlier(earlier []*History, m Moment) string {
 	if !found {
 		return ""
 	}
-	return fmt.Sprintf("; if an earlier keyspace still had the name then, `keyspace restore` gives it with --group %d --as NEW",
+	return fmt.Sprintf("; if an earlier keyspace still had the name then, "+
+		"`keyspace restore` gives it with --group %d --as NEW",
 		c.Base.Group)
 }
 
@@ -176,7 +179,7 @@ func (m Moment) precedesAll(histories []*History) bool {
 }
 
 // ChainTo returns the chain that reaches m from the newest possible base. If found is false and
-// there is no error, this history does not have m, but an earlier one may. If m lies in a gap, the
+// there is no error, this history does not reach m, but an earlier one may. If m lies in a gap, the
 // error comes with the chain before that gap.
 func (history *History) ChainTo(m Moment) (_ Chain, found bool, _ error) {
 	bases := history.OfKind(records.KindBase)
@@ -192,8 +195,8 @@ func (history *History) ChainTo(m Moment) (_ Chain, found bool, _ error) {
 		}
 		c := history.ChainFrom(base)
 		if !byRevision {
-			// m is a time, or the latest state. If a gap follows the chain, the chain has neither
-			// the latest state nor a time after its end.
+			// m is a time, or the latest state. If a gap follows the chain, the chain reaches
+			// neither the latest state nor a time after its end.
 			if c.AfterGap != nil && (m.Time.IsZero() || m.Time.UnixMilli() > c.End.Last) {
 				return c, false, c.GapError()
 			}
@@ -233,21 +236,20 @@ func (m Moment) precedes(p Piece) bool {
 }
 
 // isListedFor reports whether m is, to the millisecond, the beginning or the end of one of the
-// history's spans. The user has copied such a time from the list of spans, and means that state
-// even if another keyspace had the name by then. That happens because a keyspace that is replaced
-// applies its last command just after it has lost its name.
+// history's spans. The user copied such a time from the list of spans, and means that state even if
+// another keyspace had the name by then. That happens because a keyspace that is replaced applies
+// its last command just after it lost its name.
 func (m Moment) isListedFor(history *History) bool {
 	return slices.ContainsFunc(history.Spans(), func(s Span) bool {
 		return m.Time.Equal(s.From) || m.Time.Equal(s.To)
 	})
 }
 
-// isMissingBaseFor reports whether the keyspace existed at m, although the history has no base that
-// early. A restore must not fall back to an earlier history of the name then. Any of three things
-// shows that the keyspace existed:
+// isMissingBaseFor reports whether the keyspace existed at m, although the history contains no base
+// that early. A restore must not fall back to an earlier history of the name then. Any of three
+// things shows that the keyspace existed:
 //   - There are changes from that time.
-//   - The retention has removed the first base, and has left a marker in its location
-//     (records.KindBegan).
+//   - The retention removed the first base, and left a marker in its place (records.KindBegan).
 //   - m lies between the keyspace's creation and its first base (see awaited).
 func (history *History) isMissingBaseFor(m Moment) bool {
 	has := func(k records.Kind) bool {
@@ -255,8 +257,8 @@ func (history *History) isMissingBaseFor(m Moment) bool {
 			return p.Kind == k && !p.IsAfter(m)
 		})
 	}
-	// In a keyspace's first base, First is the earliest time at which the keyspace can have got its
-	// name. The base itself is taken a little later.
+	// In a keyspace's first base, First is the earliest time at which the keyspace can have
+	// received its name. The base itself is taken a little later.
 	awaited := func(p Piece) bool {
 		return p.Kind == records.KindBase && !m.Time.IsZero() && p.First <= m.Time.UnixMilli()
 	}
@@ -275,12 +277,13 @@ type Span struct {
 	// The revisions at From and at To.
 	FromRevision int64 `json:"from_revision"`
 	ToRevision   int64 `json:"to_revision"`
-	// Gap says that the group has later changes, but that the commands in between are missing.
+	// Gap says that the backup contains later changes, but that the commands in between are
+	// missing.
 	Gap bool `json:"gap,omitzero"`
 	// Lost says that later changes of the group were once uploaded, and that none of them is left.
 	// Only Reader.List sets it.
 	Lost bool `json:"lost,omitzero"`
-	// Deleted says that the group is gone, so the span disappears once the retention has passed.
+	// Deleted says that the group is gone, so the span disappears after the retention period.
 	Deleted bool `json:"deleted,omitzero"`
 	// Bytes is the stored size of the span's objects.
 	Bytes int64 `json:"bytes"`
@@ -310,6 +313,7 @@ func (history *History) Spans() (spans []Span) {
 	return spans
 }
 
+// Size returns the number of bytes that p takes in the bucket.
 func (p *Piece) Size() int64 {
 	if p.Packed != nil {
 		return p.Packed.Length
@@ -336,12 +340,12 @@ func DescribeSpans(histories []*History) string {
 }
 
 // compareIDs orders histories by name and group id. That is the order in which the groups were
-// made, which need not be the one in which they have had the name (see nameowners.go).
+// made, which need not be the one in which they owned the name (see nameowners.go).
 func compareIDs(a, b *History) int {
 	return cmp.Or(cmp.Compare(a.ID().Name, b.ID().Name), cmp.Compare(a.ID().Group, b.ID().Group))
 }
 
-// HasData reports whether the history has more than markers.
+// HasData reports whether the history contains more than markers.
 func (history *History) HasData() bool {
 	return slices.ContainsFunc(history.Pieces, func(p Piece) bool {
 		return p.Kind != records.KindEnded && p.Kind != records.KindBegan

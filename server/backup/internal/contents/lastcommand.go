@@ -8,11 +8,11 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// This file finds the last command of a section, at the node that ships it and at a node that reads
-// it without the private key (see records.CommandID).
+// This file finds the last command of a section, at the node that uploads it and at a node that
+// reads it without the private key (see records.CommandID).
 
-// StoredCommand is what a node can read of the last command of a piece. hash is zero if the piece
-// is encrypted, and id if it is not. Both are zero if nothing can be read.
+// StoredCommand is what a node can read of the last command of a piece. Hash is zero if the piece
+// is encrypted, and ID if it is not. Both are zero if nothing can be read.
 type StoredCommand struct {
 	Hash records.ParentHash
 	ID   records.CommandID
@@ -30,8 +30,8 @@ func (r *Reader) CommandAtEnd(ctx context.Context, p Piece) StoredCommand {
 	return StoredCommand{ID: id}
 }
 
-// LastCommandOfSnapshot returns the command that tiesOfSnapshot has named. If the snapshot cannot
-// be read, its own index is the bound.
+// LastCommandOfSnapshot returns the command that the snapshot's uploader recorded as its last. If
+// the snapshot cannot be read, its own index is the bound.
 func (r *Reader) LastCommandOfSnapshot(ctx context.Context, p Piece) records.CommandID {
 	id, isEncrypted, err := r.ReadStanza(ctx, p)
 	if err == nil && !isEncrypted {

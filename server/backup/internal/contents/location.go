@@ -5,9 +5,8 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// BucketLocationOf returns what is needed to connect to the bucket of b. In contrast,
-// backupLocationOf identifies the backup's folder, and serves to tell whether two settings use the
-// same one.
+// BucketLocationOf returns what is needed to connect to the bucket of b. To compare two locations,
+// use IsAt.
 func BucketLocationOf(b catalog.Backup) bucket.Location {
 	return bucket.Location{
 		URL:         b.To,

@@ -14,9 +14,9 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// ErrMixed says that a folder of the backup has two histories of one keyspace, from two clusters.
-// That can happen because version 0.3 let a cluster that was bootstrapped again upload into the
-// folder of the lost one. ErrMixed is returned as the cause of an ObjectError.
+// ErrMixed says that a folder of the backup contains two histories of one keyspace, from two
+// clusters. That can happen because version 0.3 let a cluster that was bootstrapped again upload
+// into the folder of the lost one. ErrMixed is returned as the cause of an ObjectError.
 var ErrMixed = errors.New("the backup mixes two histories of this keyspace")
 
 // minBump separates ordinary differences between revisions from jumps. A restore raises ("bumps")
@@ -26,24 +26,20 @@ const minBump = 500_000_000
 
 // mixedError reports that the pieces p and q come from two different clusters.
 //
-// A piece is one stored part of a group's history. It is either a base, which is the whole state at
-// the log index To, or a section of changes, which has the commands after From up to To. Its
-// Revision is the keyspace's revision at To. First and Last are its times in Unix milliseconds.
-// These numbers together are its extent. A History holds the pieces of one group under one
-// name. A replay restores a keyspace by applying sections to a base.
-//
 // A cluster that is bootstrapped again gives out the same group ids and log indexes as the lost
-// one. If both have uploaded into one folder, their pieces look alike, and a restore could combine
-// them into a state that never existed. This file detects that in four ways:
+// one. If both uploaded into one folder, their pieces look alike, and a restore could combine them
+// into a state that never existed. A reader detects that in four ways:
 //
-//   - During a replay, each section must continue the command before it (continuityCheck).
-//   - Within a group, the revision must not fall, or jump without a reason (checkRevisions).
+//   - During a replay, each section must continue the command before it (continuityCheck in package
+//     read).
+//   - Within a group, the revision must not fall, or jump without a reason (CheckRevisions).
 //   - Pieces that cover the same log indexes must have the same commands (checkOverlaps).
 //   - Groups of one name must have been made in the order of their ids (checkUnmixed).
 func mixedError(p, q Piece) error {
 	return &ObjectError{
 		p.Object.Key,
-		fmt.Errorf("%w: the other has %s; --from and an --at before the second began restore the first",
+		fmt.Errorf("%w: the other history includes %s; "+
+			"to restore the first history, give --from, and --at with a time before the second began",
 			ErrMixed, q.Object.Key),
 	}
 }
@@ -87,7 +83,7 @@ func (r *Reader) CheckRevisions(ctx context.Context, history *History) error {
 	return nil
 }
 
-// revisionJump describes the last jump of the revision that checkRevisions has accepted.
+// revisionJump describes the last jump of the revision that CheckRevisions accepted.
 //
 // The revision in the name of a section of changes can lag behind its last command. So a section
 // that overlaps a jump may be named with a revision from before the jump, and that is no fall. For
@@ -113,7 +109,7 @@ func (j *revisionJump) explainsFall(prev, next Piece) bool {
 }
 
 // revisionFalls reports whether the revision really falls from prev to next. The revision of a base
-// is exact, whereas that of changes may lag by up to minBump.
+// is exact, whereas the revision of changes may lag by up to minBump.
 func revisionFalls(prev, next Piece) bool {
 	rise := next.Revision - prev.Revision
 	return (rise < 0 && next.Kind == records.KindBase) || -rise > minBump
@@ -129,9 +125,9 @@ func revisionJumps(prev, next Piece) bool {
 	return rise/minBump > entries/entriesPerBump
 }
 
-// mayHaveBumped reports whether a command may have raised the revision from that of prev to that of
-// next. The revisions alone cannot tell, because a second cluster that version 0.3 has restored
-// also begins at a very high revision. So it reads the commands.
+// mayHaveBumped reports whether a command may have raised the revision between prev and next. The
+// revisions alone cannot tell, because a second cluster that version 0.3 restored also begins at a
+// very high revision. So it reads the commands.
 func (r *Reader) mayHaveBumped(ctx context.Context, history *History, prev, next Piece) bool {
 	// Walk the changes backwards from next, looking for a command that bumps. reached is the index
 	// down to which they have been searched.
@@ -155,17 +151,17 @@ func (r *Reader) mayHaveBumped(ctx context.Context, history *History, prev, next
 		}
 
 		reached = c.From
-		// Give up once the search has gone back beyond prev. If prev is a piece of changes, its
-		// revision may lag, so the bump may be in an earlier piece. The search then goes on until
-		// it meets a piece with a lower revision.
+		// Give up once the search is back beyond prev. If prev is a piece of changes, its revision
+		// may lag, so the bump may be in an earlier piece. The search then continues until it meets
+		// a piece with a lower revision.
 		if reached < prev.To && (prev.Kind == records.KindBase || c.Revision < prev.Revision) {
 			return false
 		}
 	}
-	// No piece has the command. It may still have been in a gap of the backup. Assume so if all of
-	// this holds:
+	// No piece contains the command. It may still have been in a gap of the backup. Assume so if
+	// all of this holds:
 	//
-	//   - The search has ended at a gap before it reached prev.
+	//   - The search ended at a gap before it reached prev.
 	//   - next is not older than prev.
 	//   - The new revision does not look like the work of a restore by version 0.3, which set it to
 	//     the time in microseconds (nearClock; the division by 1000 gives milliseconds). The
@@ -201,7 +197,7 @@ func (r *Reader) UnmixedUpTo(
 // replay reads. A restore could then follow the cluster with the longer log, although the other
 // cluster is more recent.
 func (r *Reader) checkUnmixed(ctx context.Context, histories ...*History) error {
-	// before has the first piece of each earlier history.
+	// before holds the first piece of each earlier history.
 	var before []Piece
 	for _, history := range slices.SortedFunc(slices.Values(histories), compareIDs) {
 		pieces := history.history()
@@ -233,7 +229,7 @@ func (r *Reader) checkUnmixed(ctx context.Context, histories ...*History) error 
 // the piece other was written, and at a higher revision. For example, group 5 was restored on
 // Friday, but the pieces of group 9 end on the Monday before.
 //
-// The time of a restore is known only if version 0.3 has made it, because the revision is then that
+// The time of a restore is known only if version 0.3 made it, because the revision is then that
 // time in microseconds. A revision counts as such a time if first was written within a day of it.
 func wasRestoredAfter(first, other Piece) bool {
 	const longestRestore = DayMillis

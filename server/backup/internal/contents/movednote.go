@@ -13,7 +13,12 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-func ListEarlierFolder(ctx context.Context, b bucket.Bucket, timeline wire.ClusterID) (objects []bucket.Object, _ error) {
+// ListEarlierFolder returns the objects in a timeline's records.EarlierFolder.
+func ListEarlierFolder(
+	ctx context.Context,
+	b bucket.Bucket,
+	timeline wire.ClusterID,
+) (objects []bucket.Object, _ error) {
 	for o, err := range b.List(ctx, records.EarlierFolder(timeline)) {
 		if err != nil {
 			return nil, err
@@ -36,21 +41,32 @@ func FetchEarlier(ctx context.Context, b bucket.Bucket, o bucket.Object) ([]byte
 	return object, nil
 }
 
-// Moved returns a warning if the backup has gone on at another location after the timeline that r
+// Moved returns a warning if the backup continued at another location after the timeline that r
 // reads, and otherwise "".
 func (r *Reader) Moved(ctx context.Context) (warning string, _ error) {
 	notes, err := ReadMovedNotes(ctx, r.Bucket, r.Found)
 	for _, key := range slices.Sorted(maps.Keys(notes)) {
 		if note := notes[key]; note.Left == r.Found.Latest.Series {
-			warning = fmt.Sprintf("the backup was moved away from here, so later writes may be at its next location: look with `%s`",
-				ops.MissingWrites{Moved: true, Timeline: note.Timeline.String(), Location: note.To, Endpoint: note.Endpoint}.Command())
+			next := ops.MissingWrites{
+				Moved:    true,
+				Timeline: note.Timeline.String(),
+				Location: note.To,
+				Endpoint: note.Endpoint,
+			}
+			warning = fmt.Sprintf("the backup was moved away from here, "+
+				"so later writes may be at its next location: look with `%s`",
+				next.Command())
 		}
 	}
 	return warning, err
 }
 
 // ReadMovedNotes returns the notes of a timeline by their keys.
-func ReadMovedNotes(ctx context.Context, b bucket.Bucket, timeline FoundTimeline) (map[string]records.MovedNote, error) {
+func ReadMovedNotes(
+	ctx context.Context,
+	b bucket.Bucket,
+	timeline FoundTimeline,
+) (map[string]records.MovedNote, error) {
 	objects, err := ListEarlierFolder(ctx, b, timeline.ID)
 	if err != nil {
 		return nil, err

@@ -17,9 +17,9 @@ import (
 // created again. Those groups are its owners, and this file puts them in order. Their ids do not:
 // the successor of a restore gets its id when the restore begins, and its name only at the end, so
 // it may replace a keyspace that was created meanwhile. The order comes from, by precedence:
-//  1. The newest saved catalog, which says who has the name, who has lost it, and who has yet to
-//     get it.
-//  2. The last saved row of each former owner, which has its catalog.Tenure (see tenures.go).
+//  1. The newest saved catalog, which says which group owns the name, which ones lost it, and which
+//     ones do not own it yet.
+//  2. The last saved row of each former owner, which records its catalog.Tenure (see tenures.go).
 //  3. The times at which the histories begin, for a reader without the private key.
 
 // maxTraced is how many of the last former owners of a name are looked up in the older catalogs.
@@ -33,11 +33,12 @@ type ownership int
 const (
 	FormerOwner ownership = iota
 	PresentOwner
-	// LaterOwner has got the name after the catalog was saved.
+	// LaterOwner got the name after the catalog was saved.
 	LaterOwner
 )
 
-// OwnershipOf returns the standing of a history in view. Without a view, all stand alike.
+// OwnershipOf returns how a history relates to its name in view. Without a view, every history is a
+// former owner.
 func OwnershipOf(view *catalog.View, id records.HistoryID) ownership {
 	if view == nil || IsDeleted(view, id.Group) {
 		return FormerOwner
@@ -62,19 +63,20 @@ func (history *History) began() int64 {
 	return began
 }
 
-// NameOwner is what decides the place of a history among those of its name.
+// NameOwner holds the facts that order a history among the others of its name.
 type NameOwner struct {
 	records.HistoryID
 	ownership ownership
-	// rank is that of its last row. It is 0 unless the owner was traced, and has lost the name at
+	// rank comes from its last row. It is 0 unless the owner was traced, and lost the name at
 	// upgrade level 9 or later.
 	rank uint64
 	// lostName stands in for a missing rank. It counts the saved catalogs before the first in which
-	// the group has lost the name.
+	// the group lost the name.
 	lostName int
 	began    int64
 }
 
+// NameOwnerOf returns what view and the history itself show of its owner. view may be nil.
 func NameOwnerOf(view *catalog.View, history *History) NameOwner {
 	return NameOwner{HistoryID: history.ID(), ownership: OwnershipOf(view, history.ID()), began: history.began()}
 }
@@ -91,7 +93,7 @@ func CompareOwners(a, b NameOwner) int {
 	)
 }
 
-// SortByOwner sorts histories by name, and then in the order in which they have had it.
+// SortByOwner sorts histories by name, and then in the order in which they owned it.
 func (a *Account) SortByOwner(ctx context.Context, histories []*History) error {
 	var owners []NameOwner
 	for _, history := range histories {

@@ -10,12 +10,12 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// A keyspace that has lost its name below upgrade level 9 has no tenure. This file puts such
-// owners in order, by precedence:
-//  1. The older catalogs show between which two of them each has lost the name. The retention keeps
+// A keyspace that lost its name below upgrade level 9 has no tenure. This file puts such owners in
+// order, by precedence:
+//  1. The older catalogs show between which two of them each lost the name. The retention keeps
 //     those around each deletion.
-//  2. Deletions that have waited for the backup together go by the times in the catalog, which rise
-//     even if the clock was set back.
+//  2. Deletions that waited for the backup together go by the times in the catalog, which rise even
+//     if the clock was set back.
 //  3. The others go by the times at which their histories begin.
 
 // traceWithoutTenures sets lostName in the former owners of a name. If a catalog that it needs is
@@ -56,7 +56,7 @@ func (a *Account) traceWithoutTenures(ctx context.Context, former []NameOwner) e
 	return failure
 }
 
-// nameOwnerRow is what one catalog says of a owner. deletedAt is 0 unless it awaits the backup
+// nameOwnerRow is what one catalog says of an owner. deletedAt is 0 unless it awaits the backup
 // there.
 type nameOwnerRow struct {
 	ownership ownership
@@ -74,8 +74,8 @@ func nameOwnerRowOf(view *catalog.View, id records.HistoryID) nameOwnerRow {
 	return row
 }
 
-// orderWaitingDeletions lets the owners that have waited for the backup in the same catalog
-// exchange their beginnings, so that those are in the order of deletedAt. That has an element for
+// orderWaitingDeletions lets the owners that waited for the backup in the same catalog exchange
+// their beginnings, so that those are in the order of deletedAt. That slice holds an element for
 // each owner.
 func orderWaitingDeletions(owners []NameOwner, deletedAt []int64) {
 	byCatalog := map[int][]int{}

@@ -16,13 +16,13 @@ import (
 // That is enough for the packs of an hour.
 const maxTailsBytes, tailsShare = 256 << 20, 16
 
-// packTails keeps what a command has downloaded of the packs to read their indexes. That is the end
-// of each pack, and all of a small one. A restore then downloads only the rest, so that no byte of
-// a pack is fetched twice.
+// packTails keeps what a command downloaded of the packs to read their indexes. That is the end of
+// each pack, and all of a small one. A restore then downloads only the rest, so that no byte of a
+// pack is fetched twice.
 //
-// The tails lie in a temporary file. They only save requests: whatever they lack is fetched from
-// the bucket, so the file's errors are not reported. A nil packTails keeps nothing. It is safe for
-// concurrent use.
+// The tails lie in a temporary file. They only save requests: whatever they do not contain is
+// fetched from the bucket, so the file's errors are not reported. A nil packTails keeps nothing. It
+// is safe for concurrent use.
 type packTails struct {
 	// dir is where the file is created, when the first tail is kept.
 	dir    string
@@ -136,11 +136,11 @@ func (t *packTails) copyTo(ctx context.Context, w io.Writer, b bucket.Bucket, o 
 	return err
 }
 
-// readPackIndex downloads the index of the pack o, and keeps what it has downloaded if the index is
+// readPackIndex downloads the index of the pack o, and keeps what it downloaded if the index is
 // intact.
 func (r *Reader) readPackIndex(ctx context.Context, o bucket.Object) ([]records.LocatedSection, error) {
-	// tail has the last bytes of the pack. records.ReadIndex asks for those first, and then perhaps
-	// for a long index that reaches into them.
+	// tail holds the last bytes of the pack. records.ReadIndex asks for those first, and then
+	// perhaps for a long index that reaches into them.
 	var tail []byte
 	sections, err := records.ReadIndex(r.TimelineID, o.Size, func(offset, length int64) ([]byte, error) {
 		more, err := r.Fetch(ctx, o.Key, offset, o.Size-int64(len(tail))-offset)

@@ -19,40 +19,38 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// This file answers whether a keyspace name has had data in the past. That matters when a keyspace
-// is created: an empty keyspace under such a name looks to its clients as if all keys were deleted.
+// This file answers whether a keyspace name had data in the past. That matters when a keyspace is
+// created: an empty keyspace under such a name looks to its clients as if all keys were deleted.
 //
-// The answer comes from the listings of the backup, in the present timeline (history of the
-// cluster) and in earlier ones, and needs no private key. Nothing extra is stored, so a name is
-// forgotten when the retention or a purge removes its objects.
+// The answer comes from the listings of the backup, in the present timeline and in earlier ones,
+// and needs no private key. Nothing extra is stored, so a name is forgotten when the retention or a
+// purge removes its objects.
 //
-// In each timeline, a keyspace's data can be in two locations. New data is uploaded in packs.
-// Sorting later moves each section into the folder of its keyspace's name. A search therefore reads
-// the indexes of the packs, and lists that folder. Both yield extents, each of which gives the
-// group, the revision and the times of some stored data.
+// In each timeline, a keyspace's data can be in packs, or in the folder of its name. A search
+// therefore reads the indexes of the packs, and lists that folder.
 
 // EmptyRevision is the revision of a keyspace that was never written to.
 const EmptyRevision = 1
 
-// Written describes the last keyspace that has had a given name and was written to.
+// Written describes the last keyspace that used a given name and was written to.
 type Written struct {
 	// Timeline is the id of the timeline in which the keyspace's data is stored.
 	Timeline string
 	Group    wire.GroupID
-	// Revision and Time are those of the keyspace's last state in the backup.
+	// Revision and Time belong to the keyspace's last state in the backup.
 	Revision int64
 	Time     time.Time
 
-	// ended is set if the backup has recorded the keyspace's deletion. hidden is set if the
-	// timeline has a later, empty keyspace of the same name, which a restore by name would find
+	// ended is set if the backup recorded the keyspace's deletion. hidden is set if the timeline
+	// contains a later, empty keyspace of the same name, which a restore by name would find
 	// instead.
 	ended, hidden bool
-	// NameOwner places the group among those of its name.
+	// owner orders the group among the owners of its name.
 	owner NameOwner
 }
 
-// namesakes describes the keyspaces that have had the same name in one timeline, one after the
-// other. It maps the group of each to its last state.
+// namesakes describes the keyspaces that used the same name in one timeline, one after the other.
+// It maps the group of each to its last state.
 type namesakes map[wire.GroupID]Written
 
 // add merges one extent into the entry of its group. Only extents with data give the entry its
@@ -85,33 +83,33 @@ func (n namesakes) lastWritten() (Written, bool) {
 }
 
 // packedNames caches what the indexes of one timeline's packs say about each name. There may be
-// thousands of packs, and those of an earlier timeline are never sorted. So each is read once, and
+// thousands of packs, and an earlier timeline's packs are never sorted. So each is read once, and
 // not again for every keyspace that is created.
 type packedNames struct {
-	// packs has the keys of the packs that have been read.
+	// packs holds the keys of the packs that have been read.
 	packs  map[string]bool
 	byName map[string]namesakes
 }
 
 // update reads the indexes of the packs that are not in the cache yet. It starts over if a known
-// pack is gone, because a purge may have removed a keyspace. It replaces r.packs, the Reader's own
+// pack is gone, because a purge may have removed a keyspace. It replaces r.Packs, the Reader's own
 // cache of indexes.
 func (p *packedNames) update(ctx context.Context, r *Reader) error {
 	r.Packs = map[string][]records.LocatedSection{}
 	for key := range p.packs {
-		// An empty, non-nil entry makes readPacks skip the pack.
+		// An empty, non-nil entry makes ReadPacks skip the pack.
 		r.Packs[key] = []records.LocatedSection{}
 	}
 
 	listed, err := r.ReadPacks(ctx)
-	// listed is nil if listing the packs has failed. After any other error, some indexes may have
-	// been read.
+	// listed is nil if listing the packs failed. After any other error, some indexes may have been
+	// read.
 	if listed == nil && err != nil {
 		return err
 	}
 
 	for key := range p.packs {
-		// readPacks has left only those packs in r.packs that still exist.
+		// ReadPacks left only those packs in r.Packs that still exist.
 		if _, still := r.Packs[key]; !still {
 			*p = packedNames{}
 			return p.update(ctx, r)
@@ -135,8 +133,8 @@ func (p *packedNames) update(ctx context.Context, r *Reader) error {
 	return err
 }
 
-// PastSearch searches the backup for the keyspaces that have had given names. It is safe for
-// concurrent use.
+// PastSearch searches the backup for the keyspaces that used given names. It is safe for concurrent
+// use.
 type PastSearch struct {
 	// packedLock guards packed. It is a semaphore because it is held while packs are read, and a
 	// waiter must be able to give up.
@@ -144,12 +142,13 @@ type PastSearch struct {
 	packed     map[wire.ClusterID]*packedNames
 }
 
+// NewPastSearch returns a search with empty caches.
 func NewPastSearch() *PastSearch {
 	return &PastSearch{packedLock: semaphore.NewWeighted(1), packed: map[wire.ClusterID]*packedNames{}}
 }
 
 // inPacks returns, for each name, the keyspaces of that name in the packs of the timeline that r
-// reads. It also drops the caches of all timelines that are not in lives.
+// reads. It also drops the caches of all timelines that are not in timelines.
 func (s *PastSearch) inPacks(
 	ctx context.Context,
 	r *Reader,
@@ -177,12 +176,13 @@ func (s *PastSearch) inPacks(
 	return found, nil
 }
 
-// Find returns, for each name, the last keyspace of that name that was written to. It searches
-// lives in order, beginning with the present timeline, and takes the first result for each name.
+// Find returns, for each name, the last keyspace of that name that was written to. It searches the
+// timelines in order, beginning with the present timeline, and takes the first result for each
+// name.
 //
 // The packs of the present timeline are sorted soon after their upload. So they can hold the only
-// data of a name only if its keyspace has existed recently. recent reports whether that is possible
-// for a name. find skips those packs if recent is false for all names.
+// data of a name only if its keyspace existed recently. recent reports whether that is possible for
+// a name. Find skips those packs if recent is false for all names.
 func (s *PastSearch) Find(
 	ctx context.Context,
 	b bucket.Bucket,
@@ -235,7 +235,8 @@ func (s *PastSearch) Find(
 // of each group.
 //
 // Most names that are asked for are new, and a single request shows that. So the inventory, which
-// has all keyspaces and may be large, is read only for a folder that takes more than one request.
+// contains all keyspaces and may be large, is read only for a folder that takes more than one
+// request.
 func (r *Reader) endsInFolders(ctx context.Context, names []string) (map[string][]Piece, error) {
 	listed := make([][]Piece, len(names))
 	isShort := make([]bool, len(names))
@@ -279,7 +280,7 @@ func (r *Reader) listIfShort(ctx context.Context, name string) (pieces []Piece, 
 // listFolderIfShort is listIfShort for any folder.
 func (r *Reader) listFolderIfShort(ctx context.Context, folder string) (pieces []Piece, isShort bool) {
 	count := 0
-	// A listing with retries yields nothing until it has read a whole subfolder.
+	// A listing with retries yields nothing until it reads a whole subfolder.
 	listing := WithoutRetries(r.Bucket).List(ctx, folder)
 	for o, err := range withProgress(ctx, listing) {
 		count++
@@ -293,8 +294,8 @@ func (r *Reader) listFolderIfShort(ctx context.Context, folder string) (pieces [
 	return pieces, true
 }
 
-// endsInLongFolders returns the objects of the names that the inventory has. It lists the folder of
-// a name that the inventory lacks, or whose last object may not have the latest time.
+// endsInLongFolders returns the objects of the names that the inventory lists. It lists the folder
+// of a name that is not in the inventory, or whose last object may not have the latest time.
 func (r *Reader) endsInLongFolders(ctx context.Context, names []string) ([]Piece, error) {
 	v, err := r.currentInventory(ctx, records.KeyspacesFolder(r.TimelineID, ""))
 	if err != nil && !errors.Is(err, ErrInventoryUnusable) {
@@ -325,7 +326,7 @@ func (r *Reader) endsInLongFolders(ctx context.Context, names []string) ([]Piece
 }
 
 // FindLineage returns the timeline own and its predecessors back to the time since, newest first.
-// found has all timelines in the bucket, and name is the cluster's name.
+// found holds all timelines in the bucket, and name is the cluster's name.
 //
 // An earlier timeline with the same cluster id is always a predecessor. But a cluster that is
 // restored, or bootstrapped again with another CA, has another id. So a timeline with the same
@@ -367,7 +368,7 @@ func FindLineage(
 		}
 		timelines, next = append(timelines, timeline.ID), timeline
 	}
-	// timeline.name reports no error. If ctx has ended, a predecessor may have been skipped only
+	// timeline.Name reports no error. If ctx ended, a predecessor may have been skipped only
 	// because its name was not read, so the result must not be used.
 	return timelines, ctx.Err()
 }
@@ -395,8 +396,12 @@ func (r *Reader) Lineage(ctx context.Context) ([]wire.ClusterID, error) {
 }
 
 // LastWrittenIn returns the last keyspace of a name that was written to, from the first of the
-// lives that has one.
-func (r *Reader) LastWrittenIn(ctx context.Context, timelines []wire.ClusterID, name string) (_ Written, found bool, _ error) {
+// timelines that contains one.
+func (r *Reader) LastWrittenIn(
+	ctx context.Context,
+	timelines []wire.ClusterID,
+	name string,
+) (_ Written, found bool, _ error) {
 	written, err := NewPastSearch().Find(ctx, r.Bucket, timelines, []string{name}, func(string) bool {
 		return true
 	})
@@ -418,13 +423,13 @@ func (w Written) Flags(present string) (timeline, moment string) {
 // timeline, and view is its catalog.
 func DescribePast(w Written, name string, present wire.ClusterID, view *catalog.View) ops.PastKeyspace {
 	timeline, moment := w.Flags(present.String())
-	// The keyspace was deleted, and not lost, if the backup has recorded that. For the present
-	// timeline (timeline == ""), the catalog may know it too.
+	// The keyspace was deleted, and not lost, if the backup recorded that. For the present timeline
+	// (timeline == ""), the catalog may know it too.
 	k := ops.PastKeyspace{Name: name, Deleted: w.ended || (timeline == "" && IsDeleted(view, w.Group))}
 	k.Known = fmt.Sprintf("the backup has its revision %d of %s", w.Revision, FormatTime(w.Time.UnixMilli()))
-	// If no later keyspace has this name, the restore finds w without --at, so the flag is left out
-	// of the command. It goes into k.Moment instead, because it will be needed once an empty
-	// keyspace has taken the name.
+	// If no later keyspace owns this name, the restore finds w without --at, so the flag is left
+	// out of the command. It goes into k.Moment instead, because it will be needed once an empty
+	// keyspace takes the name.
 	if !w.hidden {
 		k.Moment, moment = moment, ""
 	}

@@ -11,13 +11,13 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// The inventory goes on naming an object that the bucket has lost. A restore notices that when it
+// The inventory continues to list an object that the bucket lost. A restore notices that when it
 // reads the object. A dry run reads none, so it looks for the objects of its chains instead. A
 // request for each object would take too long, and a listing of the folder grows with the backup's
 // age. So it lists narrow prefixes, which takes two or three requests for most keyspaces.
 
 // searchesAtOnce is the number of chains whose objects are looked for concurrently. It is larger
-// than fetchesAtOnce, because the answers are small.
+// than FetchesAtOnce, because the answers are small.
 const searchesAtOnce = 100
 
 // LookForChains returns the result of lookForObjects for each chain. If a listing fails, all
@@ -37,7 +37,7 @@ func LookForChains(ctx context.Context, b bucket.Bucket, chains []Chain) []error
 	return problems
 }
 
-// lookForObjects fails with bucket.ErrMissing if the bucket lacks an object of c.
+// lookForObjects fails with bucket.ErrMissing if an object of c is not in the bucket.
 func lookForObjects(ctx context.Context, b bucket.Bucket, c Chain) error {
 	found := map[string]bool{}
 	for _, p := range c.PiecesUpTo(Moment{}) {
@@ -45,7 +45,7 @@ func lookForObjects(ctx context.Context, b bucket.Bucket, c Chain) error {
 			continue // The packs have just been listed.
 		}
 
-		// The key itself has the last word, because a directory lists nothing for a part of a name.
+		// The key itself is tried last, because a directory lists nothing for a part of a name.
 		key := p.Object.Key
 		prefixes := []string{key}
 		if p.Kind == records.KindChanges {

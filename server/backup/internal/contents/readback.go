@@ -26,7 +26,7 @@ func (b VerifyingBucket) Put(ctx context.Context, key string, r io.Reader) error
 		return fmt.Errorf("read %s back: %w", key, err)
 	}
 	if !slices.Equal(got.Sum(nil), want.Sum(nil)) {
-		return fmt.Errorf("read %s back: it has other bytes than were sent", key)
+		return fmt.Errorf("read %s back: its content differs from what was sent", key)
 	}
 	return nil
 }

@@ -26,8 +26,8 @@ const (
 	// up to maxFetched bytes is downloaded whole, ahead of its use, and a larger one is streamed.
 	FetchesAtOnce = 16
 	maxFetched    = 4 << 20
-	// A read starts again up to rereads times if an object has vanished since it was listed. That
-	// happens when a node moves the object's content elsewhere meanwhile (see Reader).
+	// A read starts again up to rereads times if an object vanished since it was listed. That
+	// happens when a node moves the object's content elsewhere meanwhile, by sorting.
 	rereads     = 3
 	RereadDelay = 200 * time.Millisecond
 	// maxPackListings bounds how often the packs are listed again while they keep vanishing.
@@ -38,70 +38,60 @@ const (
 type Source struct {
 	bucket.Location
 	// Cluster is the cluster's id in hexadecimal, or a prefix of it. It may be empty if the bucket
-	// has only one cluster.
+	// contains only one cluster.
 	Cluster string
 	// IdentityFiles names the files with the private keys that decrypt an encrypted backup. The
 	// keys are in the format of the encryption tool age.
 	IdentityFiles []string
 	// TempDir is where the Reader caches packs. The default is the system's temporary directory.
 	TempDir string
-	// Timeline selects one history of the cluster, if the bucket has several. It is the id of a
-	// Life, a prefix of that id, or LatestTimeline. It may be empty if there is only one.
+	// Timeline selects one history of the cluster, if the bucket contains several. It is the id of
+	// a Timeline, a prefix of that id, or LatestTimeline. It may be empty if there is only one.
 	Timeline string
 }
 
-// Reader reads the backup of one cluster, and only Purge changes it. It needs no running cluster.
-// It is not safe for concurrent use.
-//
-// The unit of storage is a section: a full copy of a group's state, or a run of its commands. An
-// object is a series of sections with an index at its end. The nodes upload new sections in packs.
-// One node later sorts the packs: it moves their sections into a folder for each keyspace, and
-// deletes the packs.
-//
-// A read has two steps:
-//  1. consult makes an account of the backup. It has the pieces of each group, which together are
-//     its history. A piece is one section of a pack, or a whole object in a folder.
-//  2. readPieces downloads and decodes the pieces that the caller has chosen from a history.
+// Reader lists and downloads the objects of one timeline, and caches what it learns of the packs,
+// the inventory and the saved catalogs. It needs no running cluster. It is not safe for concurrent
+// use, except that several goroutines may read pieces.
 type Reader struct {
 	Bucket bucket.Bucket
-	// Found is the history of the cluster that is read. timelineID is its id, which appears in
-	// the keys and in the objects. marker is the object with the cluster's name, which is fetched
-	// to test whether the bucket responds.
+	// Found is the history of the cluster that is read. TimelineID is its id, which appears in the
+	// keys and in the objects. marker is the object with the cluster's name, which is fetched to
+	// test whether the bucket responds.
 	Found      FoundTimeline
 	TimelineID wire.ClusterID
 	marker     bucket.Object
 	Identities []age.Identity
 	URL        string
-	// Packs has the sections of the packs that were listed last, by key. unreadable has an error
-	// for each pack whose index is damaged, belongs to another cluster, or cannot be downloaded.
-	// spool, unless nil, caches whole packs in a temporary file.
+	// Packs holds the sections of the packs that were listed last, by key. Unreadable holds an
+	// error for each pack whose index is damaged, belongs to another cluster, or cannot be
+	// downloaded. spool, unless nil, caches whole packs in a temporary file.
 	Packs      map[string][]records.LocatedSection
 	Unreadable map[string]error
 	spool      *spool
-	// tails, unless nil, has what was downloaded to read those indexes.
+	// tails, unless nil, holds what was downloaded to read those indexes.
 	tails *packTails
 	// SortedUpTo is where the last listing of the packs began. With IgnoresSortedUpTo, all packs
 	// are listed.
 	SortedUpTo        records.SortedUpTo
 	IgnoresSortedUpTo bool
 	// recordedEnds are the watermarks that were read last. A history that falls short of its own is
-	// looked for below the floor too.
+	// looked for below the sorted-up-to mark too.
 	recordedEnds Watermarks
-	// An inventory is a stored list of the objects that the newest states need, which saves listing
-	// the folders. inventory is the last that was read. usedInventory is set whenever an inventory
-	// is used in place of a listing.
+	// inventory is the last that was read. UsedInventory is set whenever an inventory is used in
+	// place of a listing.
 	inventory     *Inventory
 	UsedInventory bool
-	// disordered has the histories whose times were out of order, by the inventory last used.
+	// disordered holds the histories whose times were out of order, by the inventory last used.
 	disordered map[records.HistoryID]bool
-	// anchors has the catalogs on which the last ones that were read build, the last used first.
+	// anchors holds the catalogs on which the last ones that were read build, the last used first.
 	anchors []readAnchorResult
 	// onRead is set by SetProgress.
 	onRead io.Writer
 }
 
 // SetProgress makes the reader copy the stored bytes that it decodes to w, which must be safe for
-// concurrent use. It is exported for flotilla's own packages. The reader must not be in use.
+// concurrent use. The reader must not be in use.
 func (r *Reader) SetProgress(w io.Writer) { r.onRead = w }
 
 // Open finds a cluster's backup. The Reader must be closed.
@@ -142,7 +132,7 @@ func (r *Reader) Close() {
 }
 
 // Twin returns a second Reader of the same backup, which may be used while r is busy. It does not
-// download the packs again that r has read so far. It needs no Close, and ends with r.
+// download the packs again that r read so far. It needs no Close, and ends with r.
 func (r *Reader) Twin() *Reader {
 	return &Reader{
 		Bucket:     r.Bucket,
@@ -162,7 +152,7 @@ func (r *Reader) Cluster() wire.ClusterID { return r.Found.Cluster }
 // Timeline returns the id of the timeline that is read, in hexadecimal.
 func (r *Reader) Timeline() string { return r.TimelineID.String() }
 
-// EachKeyspace calls visit with the history of each group that has had the given name, or of all
+// EachKeyspace calls visit with the history of each group that used the given name, or of all
 // groups if name is empty. It reads the packs before the folders, so a section that moves meanwhile
 // is seen twice instead of being missed.
 func (r *Reader) EachKeyspace(ctx context.Context, name string, need Scope, visit func(*History) error) error {
@@ -174,7 +164,7 @@ func (r *Reader) EachKeyspace(ctx context.Context, name string, need Scope, visi
 	return r.EachWithPacks(ctx, name, need, packs, visit)
 }
 
-// EachWithPacks is eachKeyspace once the packs are read.
+// EachWithPacks is EachKeyspace once the packs are read.
 func (r *Reader) EachWithPacks(
 	ctx context.Context,
 	name string,
@@ -195,7 +185,8 @@ func (r *Reader) EachWithPacks(
 	err := r.eachSorted(ctx, name, need, func(history *History) error {
 		return visitWhole(history.ID(), history)
 	})
-	// The groups that are left have sections only in packs, above the floor or else below it.
+	// The groups that are left have sections only in packs, above the sorted-up-to mark or else
+	// below it.
 	for id := range packed {
 		if err == nil {
 			err = visitWhole(id, &History{})
@@ -225,8 +216,8 @@ func (r *Reader) piecesIn(packs []bucket.Object, name string) map[records.Histor
 	return packed
 }
 
-// ReadPacks lists the packs, and reads the indexes that it does not have yet. It lists them again
-// if one vanishes before it is read, because a purge moves the other keyspaces' sections to a new
+// ReadPacks lists the packs, and reads the indexes that it did not read yet. It lists them again if
+// one vanishes before it is read, because a purge moves the other keyspaces' sections to a new
 // pack.
 func (r *Reader) ReadPacks(ctx context.Context) ([]bucket.Object, error) {
 	hasVanished := func(o bucket.Object) bool { return r.Packs[o.Key] == nil && r.Unreadable[o.Key] == nil }
@@ -238,7 +229,7 @@ func (r *Reader) ReadPacks(ctx context.Context) ([]bucket.Object, error) {
 	}
 }
 
-// readListedPacks is readPacks with a single listing.
+// readListedPacks is ReadPacks with a single listing.
 func (r *Reader) readListedPacks(ctx context.Context) ([]bucket.Object, error) {
 	packs, err := r.ListUnsortedPacks(ctx)
 	if err != nil {
@@ -288,7 +279,7 @@ func (r *Reader) packIndex(
 }
 
 // notePackError handles the outcome err of reading a pack's index. A fault of that pack alone is
-// recorded in r.unreadable. The result is an error only if the whole read must end.
+// recorded in r.Unreadable. The result is an error only if the whole read must end.
 func (r *Reader) notePackError(key string, err error, onlyThisPack bool) error {
 	switch {
 	case errors.Is(err, ErrDamaged) || errors.Is(err, ErrForeign):
@@ -296,7 +287,7 @@ func (r *Reader) notePackError(key string, err error, onlyThisPack bool) error {
 	case onlyThisPack:
 		r.Unreadable[key] = fmt.Errorf("read %s: %w", key, err)
 	case errors.Is(err, bucket.ErrMissing):
-	// The pack has been sorted or removed since the listing, which is no error.
+	// The pack was sorted or removed since the listing, which is no error.
 	case err != nil:
 		return fmt.Errorf("read %s: %w", key, err)
 	}
@@ -314,6 +305,7 @@ func (r *Reader) UnreadableSince(ms int64) error {
 	return nil
 }
 
+// Fetch returns exactly length bytes of an object.
 func (r *Reader) Fetch(ctx context.Context, key string, offset, length int64) ([]byte, error) {
 	return Fetch(ctx, r.Bucket, key, offset, length)
 }
@@ -325,8 +317,8 @@ func (r *Reader) IndexOf(ctx context.Context, o bucket.Object) ([]records.Locate
 	})
 }
 
-// OpenedPiece is a piece that is ready to be read. stored has the bytes of its sections, or is nil
-// if the piece is too large to hold and must be streamed.
+// OpenedPiece is a piece that is ready to be read. Stored holds the bytes of its sections, or is
+// nil if the piece is too large to hold and must be streamed.
 type OpenedPiece struct {
 	sections []records.LocatedSection
 	Stored   []byte
@@ -338,7 +330,7 @@ type OpenedPiece struct {
 func (r *Reader) OpenPiece(ctx context.Context, p Piece) (o OpenedPiece) {
 	switch {
 	case p.Packed != nil:
-		// The piece is one section of a pack, whose index has been read already.
+		// The piece is one section of a pack, whose index was read already.
 		o.sections = []records.LocatedSection{*p.Packed}
 		if p.Size() > maxFetched {
 			return o
@@ -367,12 +359,12 @@ func (r *Reader) OpenPiece(ctx context.Context, p Piece) (o OpenedPiece) {
 	return o
 }
 
-// ErrStopReading is returned by the callback of readPieces to stop early without an error.
+// ErrStopReading is returned by the callback of ReadPieces to stop early without an error.
 var ErrStopReading = errors.New("enough")
 
 // ReadPieces passes the content of each section of the pieces to use, in order, while it prefetches
 // the next pieces. use also gets the section's extent, which says what part of which group's
-// history the section holds. Checksums are verified afterwards, so whatever use has done is valid
+// history the section holds. Checksums are verified afterwards, so whatever use produced is valid
 // only if the result is nil.
 func (r *Reader) ReadPieces(ctx context.Context, pieces []Piece, use func(records.Extent, io.Reader) error) error {
 	ctx, cancel := context.WithCancel(ctx)
@@ -380,7 +372,7 @@ func (r *Reader) ReadPieces(ctx context.Context, pieces []Piece, use func(record
 	defer fetching.Wait()
 	defer cancel()
 
-	// opened[i] delivers piece i. The list has an element for each download that has been started.
+	// opened[i] delivers piece i. The list holds an element for each download that was started.
 	opened := make([]<-chan OpenedPiece, 0, len(pieces))
 	for i, p := range pieces {
 		if p.Unusable != nil {
@@ -443,7 +435,7 @@ func (r *Reader) ReadOpened(
 	}
 
 	for _, s := range o.sections {
-		// The caller already has the commands up to p.after. Skip such a section without decoding
+		// The caller already read the commands up to p.after. Skip such a section without decoding
 		// it, because it may be encrypted to another key.
 		if s.Extent.Kind == records.KindChanges && s.Extent.To <= p.after {
 			if _, err := io.CopyN(io.Discard, stored, s.Length); err != nil {
@@ -461,7 +453,7 @@ func (r *Reader) ReadOpened(
 	return nil
 }
 
-// Reread calls do, and repeats it up to rereads times while it fails because an object has vanished
+// Reread calls do, and repeats it up to rereads times while it fails because an object vanished
 // since it was listed, or was garbled in transit.
 func Reread(ctx context.Context, do func() error) error {
 	for tries := 0; ; tries++ {
@@ -471,8 +463,8 @@ func Reread(ctx context.Context, do func() error) error {
 	}
 }
 
-// IsTransient reports whether a new listing and read may avoid err: an object has vanished since it
-// was listed, or was garbled in transit.
+// IsTransient reports whether a new listing and read may avoid err: an object vanished since it was
+// listed, or was garbled in transit.
 func IsTransient(err error) bool {
 	return errors.Is(err, bucket.ErrMissing) || errors.Is(err, ErrGarbled)
 }
@@ -512,6 +504,8 @@ func (r *Reader) EachGroup(ctx context.Context, need Scope, visit func(*History)
 	return r.EachSnapshotHistory(ctx, records.GroupsFolder(r.TimelineID), need, visit)
 }
 
+// Discard reads a section to its end. As the callback of ReadPieces, it only verifies the
+// checksums.
 func Discard(_ records.Extent, content io.Reader) error {
 	_, err := io.Copy(io.Discard, content)
 	return err

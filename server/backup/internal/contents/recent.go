@@ -12,20 +12,20 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// The inventory has each keyspace's objects from its last base on. So it serves not only the latest
-// state, but any moment after that base. An earlier moment needs a listing of the folder, or
+// The inventory lists each keyspace's objects from its last base on. So it serves not only the
+// latest state, but any moment after that base. An earlier moment needs a listing of the folder, or
 // of a part of it (see window.go).
 //
 // The result must be the one that a listing gives. The older objects matter to a later moment in
 // one way: they may show that a clock was wrong, which puts later times in doubt (see
 // timeorder.go). Therefore the whole folder is listed in two cases:
-//   - The inventory has noted that the keyspace's times were out of order (inventory.trim).
-//   - The replay finds times out of order (State.timesFall). How far that doubt reaches depends on
+//   - The inventory noted that the keyspace's times were out of order (Inventory.Trim).
+//   - The replay finds times out of order (see package read). How far that doubt reaches depends on
 //     the older objects.
 
 // historiesAt returns the histories of a name, or of all names if it is empty, with all pieces that
-// a restore to m needs. They are sorted by name and group id. need says whether the inventory
-// may be used, and r.usedInventory says afterwards whether it was.
+// a restore to m needs. They are sorted by name and group id. need says whether the inventory may
+// be used, and r.UsedInventory says afterwards whether it was.
 func (r *Reader) historiesAt(ctx context.Context, name string, m Moment, need Scope) ([]*History, error) {
 	r.UsedInventory = false
 	histories, err := r.HistoriesFor(ctx, name, need)
@@ -59,7 +59,7 @@ func (r *Reader) historiesAt(ctx context.Context, name string, m Moment, need Sc
 	return slices.Concat(found...), err
 }
 
-// HistoriesFor collects the histories that eachKeyspace finds, sorted by name and group id.
+// HistoriesFor collects the histories that EachKeyspace finds, sorted by name and group id.
 func (r *Reader) HistoriesFor(ctx context.Context, name string, need Scope) (histories []*History, err error) {
 	err = r.EachKeyspace(ctx, name, need, func(history *History) error {
 		histories = append(histories, history)
@@ -104,11 +104,12 @@ func (r *Reader) listFor(ctx context.Context, known []*History, m Moment) ([]*Hi
 	return withPackedPieces(listed, known), err
 }
 
+// ID returns the name and the group of the history, which must contain a piece.
 func (history *History) ID() records.HistoryID {
 	return records.HistoryID{Name: history.Pieces[0].Name, Group: history.Pieces[0].Group}
 }
 
-// beginsBefore reports whether the history has a base from which m is reached.
+// beginsBefore reports whether the history contains a base from which m is reached.
 func (history *History) beginsBefore(m Moment) bool {
 	return slices.ContainsFunc(history.Pieces, m.isReachedFrom)
 }

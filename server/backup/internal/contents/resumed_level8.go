@@ -7,13 +7,13 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// Below upgrade level 9, a keyspace that has lost its name can be resumed, and its writes are then
-// shipped under that former name. Finalizing makes it a live keyspace under its temporary name
+// Below upgrade level 9, a keyspace that lost its name can be resumed, and its writes are then
+// uploaded under that former name. Finalizing makes it a live keyspace under its temporary name
 // (catalog.Group.WasResumed), where it gets a new base. So its group has two histories, and the
-// first ends although the group goes on.
+// first ends although the group continues.
 
-// LaterName returns the name under which the group of a history has gone on, or "". The catalog
-// knows that while the keyspace is live, and the inventory once an audit has seen it.
+// LaterName returns the name under which the group of a history continued, or "". The catalog knows
+// that while the keyspace is live, and the inventory after an audit.
 func (a *Account) LaterName(id records.HistoryID) string {
 	if a.Newest.View != nil {
 		if g, _ := a.Newest.FindGroup(id.Group); g.WasResumed() && g.Name != id.Name {
@@ -29,8 +29,8 @@ func (a *Account) LaterName(id records.HistoryID) string {
 	return ""
 }
 
-// CompleteUntil is watermarks.completeUntil. A watermark is that of a group, so it says nothing of
-// a history after which the group has gone on.
+// CompleteUntil is Watermarks.completeUntil for any chain. A watermark belongs to a group, so it
+// says nothing of a history after which the group continued.
 func (a *Account) CompleteUntil(c Chain) (time.Time, error) {
 	id := records.HistoryID{Name: c.Base.Name, Group: c.Base.Group}
 	if a.LaterName(id) == "" {

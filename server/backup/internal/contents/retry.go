@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// A request to the bucket that fails is repeated until outageTimeout has passed without
-	// progress. The wait between the tries doubles from minBackoff up to maxBackoff.
+	// A request to the bucket that fails is repeated until OutageTimeout passed without progress.
+	// The wait between the tries doubles from minBackoff up to maxBackoff.
 	OutageTimeout          = 30 * time.Second
 	minBackoff, maxBackoff = 50 * time.Millisecond, 4 * time.Second
 	// StallTimeout is how long a download may bring no byte before it counts as broken.
@@ -32,7 +32,7 @@ var ErrUndelivered = errors.New("it cannot be downloaded from the bucket")
 // so many requests that some of them will fail.
 type RetryingBucket struct{ bucket.Bucket }
 
-// WithoutRetries returns the bucket that b wraps, if b is a retryingBucket.
+// WithoutRetries returns the bucket that b wraps, if b is a RetryingBucket.
 func WithoutRetries(b bucket.Bucket) bucket.Bucket {
 	if retrying, wraps := b.(RetryingBucket); wraps {
 		return WithoutRetries(retrying.Bucket)
@@ -47,7 +47,7 @@ type outage struct {
 }
 
 // shouldRetry records the failure err, and reports whether to try again. If so, it sleeps first. A
-// lack of permission is not retried.
+// refusal of permission is not retried.
 func (o *outage) shouldRetry(ctx context.Context, err error) bool {
 	if o.since.IsZero() {
 		o.since = time.Now()
@@ -58,14 +58,14 @@ func (o *outage) shouldRetry(ctx context.Context, err error) bool {
 		syncutil.Sleep(ctx, o.backoff) == nil
 }
 
-// Get returns a reader of exactly length bytes. Its errors are bucket.ErrMissing, errUndelivered,
-// and that of ctx.
+// Get returns a reader of exactly length bytes. Its errors are bucket.ErrMissing, ErrUndelivered,
+// and the error of ctx.
 func (b RetryingBucket) Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, error) {
 	return &download{ctx: ctx, from: b.Bucket, key: key, offset: offset, end: offset + length}, nil
 }
 
 // download reads the bytes from offset to end of an object. If a request breaks, it makes a new one
-// for the remaining bytes. err is the error with which it has given up.
+// for the remaining bytes. err is the error with which it gave up.
 type download struct {
 	ctx         context.Context
 	from        bucket.Bucket
@@ -98,8 +98,8 @@ func (d *download) Read(b []byte) (int, error) {
 	return 0, d.err
 }
 
-// backOffOrGiveUp handles a try that has failed with err. If another try is worthwhile, it sleeps
-// and returns nil. Otherwise it returns the error with which the download gives up.
+// backOffOrGiveUp handles a try that failed with err. If another try is worthwhile, it sleeps and
+// returns nil. Otherwise it returns the error with which the download gives up.
 func (d *download) backOffOrGiveUp(failing *outage, err error) error {
 	switch {
 	case errors.Is(err, bucket.ErrMissing):
@@ -125,7 +125,7 @@ func (d *download) try(b []byte) (n int, err error) {
 	if fresh {
 		ctx, d.cancel = context.WithCancel(ctx)
 	}
-	// Cancel the request if this call takes longer than stallTimeout.
+	// Cancel the request if this call takes longer than StallTimeout.
 	defer time.AfterFunc(StallTimeout, d.cancel).Stop()
 	if fresh {
 		d.body, err = d.from.Get(ctx, d.key, d.offset, d.end-d.offset)
@@ -134,7 +134,7 @@ func (d *download) try(b []byte) (n int, err error) {
 		}
 	}
 	n, err = d.body.Read(b)
-	// A new request has brought no byte, so the object is shorter than the listing said.
+	// A new request brought no byte, so the object is shorter than the listing said.
 	if fresh && n == 0 && err == io.EOF {
 		err = fmt.Errorf("%w of the size that was listed", bucket.ErrMissing)
 	}
@@ -154,12 +154,12 @@ func (d *download) Close() (err error) {
 }
 
 // List lists the objects below folder, and starts over if the listing fails. It yields the objects
-// of each subfolder only when it has them all, so that the next try can skip the subfolders that
-// were already yielded.
+// of each subfolder only when it contains them all, so that the next try can skip the subfolders
+// that were already yielded.
 func (b RetryingBucket) List(ctx context.Context, folder string) iter.Seq2[bucket.Object, error] {
 	return func(yield func(bucket.Object, error) bool) {
 		var failing outage
-		// yieldedIn has the number of the try in which each folder was yielded. Within one try a
+		// yieldedIn holds the number of the try in which each folder was yielded. Within one try a
 		// folder can come up twice, as "a" does in the listing a/1, a/b/2, a/c. It must then not be
 		// skipped.
 		yieldedIn := map[string]int{}

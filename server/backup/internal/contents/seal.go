@@ -12,13 +12,13 @@ import (
 	"flotilla/server/backup/internal/storage"
 )
 
-// sealOf returns the seal of the part with the given key, which has been read under stamps.
+// sealOf returns the seal of the part with the given key, which was read while stamps was watching.
 func sealOf(key string, stamps *storage.Stamps) records.Seal {
 	return records.Seal{Part: path.Base(key), Stamp: sha256.Sum256([]byte(stamps.Of(key)))}
 }
 
 // isSealed reports whether the parts are a complete inventory, or else whether a seal is broken.
-// seals are those that the parts contain, and stamps has watched the parts being read.
+// seals are those that the parts contain, and stamps watched the parts being read.
 //
 // One seal that fits is not enough. A seal that does not fit shows that a copy was laid over this
 // folder, and that copy may have brought objects which no part lists.
@@ -36,7 +36,7 @@ func isSealed(parts []bucket.Object, seals []records.Seal, stamps *storage.Stamp
 	return sealed, false
 }
 
-// A seal cannot show that the bucket has lost a later part, or that the folder of the inventory was
+// A seal cannot show that the bucket lost a later part, or that the folder of the inventory was
 // rolled back to earlier versions of its objects. So the time of the part that was stored last is
 // also noted outside that folder, before the packs or parts that it replaces are deleted.
 
@@ -45,8 +45,8 @@ func noteLastPart(ctx context.Context, b bucket.Bucket, timeline wire.ClusterID,
 	return PutNamed(ctx, b, records.LastPartKey(timeline), records.EncodeLastPart(at))
 }
 
-// readLastPart returns the time that noteLastPart has stored. It returns 0 if there is none, as in
-// a backup of version 0.6, or if it cannot be read.
+// readLastPart returns the time that noteLastPart stored. It returns 0 if there is none, as in a
+// backup of version 0.6, or if it cannot be read.
 func (r *Reader) readLastPart(ctx context.Context) int64 {
 	text, _ := r.Fetch(ctx, records.LastPartKey(r.TimelineID), 0, records.LastPartDigits)
 	return records.DecodeLastPart(text)
@@ -62,9 +62,8 @@ func isMissingLastPart(parts []bucket.Object, last int64) bool {
 }
 
 // sealAfterLoss returns the seal for a part that is not complete, and will be stored under key.
-// That is none, unless the inventory has lost its last part. The new part would then hide the loss,
-// by being later than the note. So it gets a seal that does not fit, and readers list until an
-// audit.
+// That is none, unless the inventory lost its last part. The new part would then hide the loss, by
+// being later than the note. So it gets a seal that does not fit, and readers list until an audit.
 func (r *Reader) sealAfterLoss(ctx context.Context, key string) (records.Seal, error) {
 	last := r.readLastPart(ctx)
 	parts, err := ListInventory(ctx, r.Bucket, r.TimelineID)

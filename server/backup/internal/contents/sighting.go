@@ -13,20 +13,21 @@ type Sighting struct {
 	heartbeat.Watch
 	// Beat is the last that was read.
 	Beat StoredBeat
-	// LookedAt is when the last look began, and wasRead says that it has succeeded.
+	// LookedAt is when the last look began, and WasRead says that it succeeded.
 	LookedAt time.Time
 	WasRead  bool
-	// Sent is the last beat that this node has tried to store there.
+	// Sent is the last beat that this node tried to store there.
 	Sent SentBeat
 }
 
+// PauseIn returns a function that sleeps until the next look at a heartbeat, or until ctx ends.
 func PauseIn(ctx context.Context) func() error {
 	return func() error { return syncutil.Sleep(ctx, HeartbeatPoll) }
 }
 
 // HasWriter reports whether a running cluster uploads to the timeline that r reads. It waits until
-// the heartbeat has advanced or lapsed. isOwn says whether the present beat is that of the caller's
-// cluster, which does not count. It is exported for flotilla's own packages.
+// the heartbeat advances or lapses. isOwn says whether the present beat comes from the caller's
+// cluster, which does not count.
 func (r *Reader) HasWriter(ctx context.Context, isOwn func() (bool, error)) (bool, error) {
 	keys, epoch := HeartbeatKeys{WithoutRetries(r.Bucket), r.Cluster(), r.URL}, time.Now()
 	var seen Sighting
@@ -70,8 +71,8 @@ func (s Sighting) Read(ctx context.Context, keys HeartbeatKeys) (StoredBeat, err
 	return keys.Find(ctx)
 }
 
-// LookOf returns the look that has begun at the time began, and has just found beat. The clock of
-// its watch has started at the time epoch.
+// LookOf returns the look that began at the time began, and just found beat. The clock of its watch
+// started at the time epoch.
 func LookOf(beat StoredBeat, epoch, began time.Time) heartbeat.Look {
 	return heartbeat.Look{
 		Token:      beat.Token,

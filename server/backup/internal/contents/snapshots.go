@@ -17,8 +17,8 @@ import (
 // if the listing fills a page.
 
 // EachSnapshotHistory calls visit for each history in folder, which is records.GroupsFolder or a
-// records.SnapshotsFolder. With newestState, a history may come from the inventory. It then has
-// only its newest snapshot, which may have been lost since, and r.usedInventory is set.
+// records.SnapshotsFolder. With NewestState, a history may come from the inventory. It then
+// contains only its newest snapshot, which may have been lost since, and r.UsedInventory is set.
 func (r *Reader) EachSnapshotHistory(
 	ctx context.Context,
 	folder string,
@@ -54,7 +54,7 @@ func (r *Reader) EachSnapshotHistory(
 
 // snapshotsByInventory returns the newest snapshot of each group in folder, and the markers of
 // their deletions. It returns nothing if the inventory cannot be relied on, as when it was written
-// without snapshots, and so has no catalog.
+// without snapshots, and so contains no catalog.
 func (r *Reader) snapshotsByInventory(ctx context.Context, folder string) (pieces []Piece, _ error) {
 	v, err := r.currentInventory(ctx, folder)
 	if errors.Is(err, ErrInventoryUnusable) {
@@ -70,7 +70,7 @@ func (r *Reader) snapshotsByInventory(ctx context.Context, folder string) (piece
 	return pieces, nil
 }
 
-// FindSnapshots returns the snapshots that eachSnapshotHistory finds of one group, oldest first.
+// FindSnapshots returns the snapshots that EachSnapshotHistory finds of one group, oldest first.
 func (r *Reader) FindSnapshots(ctx context.Context, id wire.GroupID, need Scope) (snapshots []Piece, _ error) {
 	folder := records.SnapshotsFolder(r.TimelineID, id)
 	err := r.EachSnapshotHistory(ctx, folder, need, func(history *History) error {
@@ -80,9 +80,9 @@ func (r *Reader) FindSnapshots(ctx context.Context, id wire.GroupID, need Scope)
 	return snapshots, err
 }
 
-// NewestSnapshot returns the newest snapshot that the bucket has of one group.
+// NewestSnapshot returns the newest snapshot that the bucket contains of one group.
 func (r *Reader) NewestSnapshot(ctx context.Context, id wire.GroupID) (_ Piece, found bool, _ error) {
-	// The result is that of a listing, so the caller has no reason to try again with one.
+	// The result is as reliable as a listing, so the caller has no reason to try again with one.
 	defer func(was bool) { r.UsedInventory = was }(r.UsedInventory)
 	r.UsedInventory = false
 

@@ -15,22 +15,22 @@ import (
 // Without the cache, a restore would make one request per pack and keyspace. With it, the first
 // keyspace that needs a pack downloads all of it, and the others read their sections from the file.
 //
-// The spool only saves requests: whatever it lacks is fetched from the bucket. So its errors are
-// not reported. A nil spool caches nothing. A spool is safe for concurrent use.
+// The spool only saves requests: whatever it does not contain is fetched from the bucket. So its
+// errors are not reported. A nil spool caches nothing. A spool is safe for concurrent use.
 type spool struct {
 	file *os.File
-	// tails has the ends of the packs, which need no second download.
+	// tails holds the ends of the packs, which need no second download.
 	tails *packTails
 	mu    sync.Mutex
 	size  int64
 	limit int64
-	// packs has the packs by their keys in the bucket. A nil entry marks a pack that must not be
+	// packs holds the packs by their keys in the bucket. A nil entry marks a pack that must not be
 	// cached (forget).
 	packs map[string]*spooled
 }
 
-// spooled is a pack's position in the file. tried says that its download has ended, and whole that
-// it has succeeded.
+// spooled is a pack's position in the file. tried says that its download ended, and whole that it
+// succeeded.
 type spooled struct {
 	offset int64
 	// turn is the lock of the two fields below, and is held during the download. It is a channel so
@@ -71,7 +71,7 @@ func (s *spool) section(ctx context.Context, b bucket.Bucket, o bucket.Object, s
 	return stored
 }
 
-// download fetches the pack o unless that has been tried, and reports whether the file has it.
+// download fetches the pack o unless that was tried, and reports whether the file contains it.
 func (s *spool) download(ctx context.Context, b bucket.Bucket, o bucket.Object, p *spooled) bool {
 	select {
 	case p.turn <- struct{}{}:
@@ -87,8 +87,8 @@ func (s *spool) download(ctx context.Context, b bucket.Bucket, o bucket.Object, 
 	return p.whole
 }
 
-// reserve returns the place of a pack in the file. For a new pack it allocates one, if the pack
-// fits within the limit. It returns nil for a pack that is not to be cached, as when s.tails has
+// reserve returns the position of a pack in the file. For a new pack it allocates one, if the pack
+// fits within the limit. It returns nil for a pack that is not to be cached, as when s.tails holds
 // all of it.
 func (s *spool) reserve(o bucket.Object) *spooled {
 	if s == nil || s.tails.get(o).Size() == o.Size {

@@ -6,29 +6,27 @@ import (
 	"sort"
 
 	"flotilla/catalog"
-	"flotilla/internal/format/level"
 	"flotilla/internal/format/stage"
 	"flotilla/server/backup/internal/records"
 )
 
 // From upgrade level 9 on, the command that takes a name away notes a catalog.Tenure in the
 // keyspace's row, and that row stays until a catalog with it is saved. So whatever a reader needs
-// to know of a former owner is in one location: the last saved row of its group. This file finds
-// it.
+// to know of a former owner is in one place: the last saved row of its group. This file finds it.
 //
-// Only a forced deletion leaves no tenure. Its last row is that of the live keyspace.
+// Only a forced deletion leaves no tenure. Its last row shows the keyspace as live.
 
-// maxParsed bounds account.parsed. It is more than the depth of a search.
+// maxParsed bounds Account.parsed. It is more than the depth of a search.
 const maxParsed = 24
 
 // SavedRow is the last saved row of a group under one name.
 type SavedRow struct {
-	// Group is zero if no catalog has the group with that name.
+	// Group is zero if no catalog contains the group with that name.
 	catalog.Group
-	// In is the catalog with the row, or else the last one before the group was gone. next is the
+	// In is the catalog with the row, or else the last one before the group was gone. Next is the
 	// first in which it is gone, and is zero if it is not.
 	In, Next SavedCatalog
-	// isGoneInAll says that the group was gone before the first catalog. in is the newest then.
+	// isGoneInAll says that the group was gone before the first catalog. In is the newest then.
 	isGoneInAll bool
 }
 
@@ -37,10 +35,10 @@ func (a *Account) HasTenures() bool {
 	return a.Newest.View != nil && recordsTenures(a.Newest.View)
 }
 
-// UsableCatalogs returns the catalogs up to a.newest.
+// UsableCatalogs returns the catalogs up to a.Newest.
 func (a *Account) UsableCatalogs() []Piece { return a.Catalogs[:len(a.Catalogs)-len(a.Skipped)] }
 
-// LastRow returns the last saved row of a owner. a.newest must be set.
+// LastRow returns the last saved row of an owner. a.Newest must be set.
 func (a *Account) LastRow(ctx context.Context, id records.HistoryID) (row SavedRow, err error) {
 	isGone := func(c SavedCatalog) bool {
 		g, _ := c.FindGroup(id.Group)
@@ -63,11 +61,11 @@ func (a *Account) LastRow(ctx context.Context, id records.HistoryID) (row SavedR
 	return row, nil
 }
 
-// Rank orders the owners of a name. It is 0 for one that has lost the name below upgrade level 9.
+// Rank orders the owners of a name. It is 0 for one that lost the name below upgrade level 9.
 //
-// A tenure's Order is a version of the topology. Without one, the owner has lost the name after
-// its last catalog, and so after any tenure that had ended there, and before any other. Doubling
-// the versions leaves room for that.
+// A tenure's Order is a version of the topology. Without one, the owner lost the name after its
+// last catalog, and so after any tenure that had ended there, and before any other. Doubling the
+// versions leaves room for that.
 func (r *SavedRow) Rank() uint64 {
 	switch {
 	case r.Last.Order != 0:
@@ -81,7 +79,7 @@ func (r *SavedRow) Rank() uint64 {
 // HasNameStill reports whether the keyspace is live in the newest catalog.
 func (r *SavedRow) HasNameStill() bool { return r.Stage() == stage.Live && r.Next.View == nil }
 
-// HasAccess reports whether the row says whom the keyspace has admitted, at upgrade level 9.
+// HasAccess reports whether the row says whom the keyspace admitted, at upgrade level 9.
 func (r *SavedRow) HasAccess() bool {
 	return r.Last.Order != 0 || (r.Stage() == stage.Live && recordsTenures(r.In.View))
 }
@@ -108,7 +106,7 @@ func (r *SavedRow) AsItWas() (*catalog.View, catalog.Group) {
 	return &view, g
 }
 
-// ReadOlderCatalog is readCatalog for a search. The caller must not change the result.
+// ReadOlderCatalog is ReadCatalog for a search. The caller must not change the result.
 func (a *Account) ReadOlderCatalog(ctx context.Context, p Piece) (SavedCatalog, error) {
 	if c, found := a.parsed[p.ID()]; found && p.Unusable == nil {
 		return c, nil
@@ -128,8 +126,8 @@ func (a *Account) ReadOlderCatalog(ctx context.Context, p Piece) (SavedCatalog, 
 // none, and the first for which it is true. newest is the content of the last catalog, and isGone
 // is true for it.
 //
-// The search is binary. It treats an unreadable catalog as one that still has the keyspace, and
-// fails only if no later catalog turns out to have it.
+// The search is binary. It treats an unreadable catalog as one that still contains the keyspace,
+// and fails only if no later catalog turns out to have it.
 func (a *Account) CatalogsAround(
 	ctx context.Context,
 	catalogs []Piece,
@@ -137,7 +135,7 @@ func (a *Account) CatalogsAround(
 	isGone func(SavedCatalog) bool,
 ) (last, next SavedCatalog, lastErr error) {
 	last, next = newest, newest
-	// The search goes on among the later catalogs after each false, and among the earlier ones
+	// The search continues among the later catalogs after each false, and among the earlier ones
 	// after each true. So the two that are kept here end up as neighbours.
 	sort.Search(len(catalogs)-1, func(i int) bool {
 		c, err := a.ReadOlderCatalog(ctx, catalogs[i])
@@ -150,7 +148,3 @@ func (a *Account) CatalogsAround(
 	})
 	return last, next, lastErr
 }
-
-// recordsTenures reports whether a keyspace that lost its name got a catalog.Tenure, and was
-// shipped to every new location. Otherwise the files whose names end in _level8.go stand in.
-func recordsTenures(v *catalog.View) bool { return v.Level() >= level.Version09 }

@@ -18,13 +18,13 @@ import (
 const (
 	// maxNameBytes bounds what is read of a cluster's name.
 	maxNameBytes = 1024
-	// handOverTime is how long the nodes of a cluster may go on writing to a timeline after it has
-	// begun the next one.
+	// handOverTime is how long the nodes of a cluster may continue to write to a timeline after it
+	// began the next one.
 	handOverTime = 2 * ShipInterval
 )
 
-// LatestTimeline is a special value of Source.Life. It selects the timeline that began last, among
-// those that have any data.
+// LatestTimeline is a special value of Source.Timeline. It selects the timeline that began last,
+// among those that have any data.
 const LatestTimeline = "latest"
 
 // Timeline is one history of a cluster, with a folder of its own in the backup.
@@ -33,7 +33,7 @@ const LatestTimeline = "latest"
 // whose disks are all reverted to older copies. Its new data does not continue the old backup, so
 // it begins another timeline. One bucket can thus hold several timelines of a cluster, and the
 // timelines of several clusters. A restore must choose exactly one. This file lists the timelines
-// (findTimelines), and picks the one that the operator's Source selects (chooseTimeline).
+// (FindTimelines), and picks the one that the operator's Source selects (ChooseTimeline).
 type Timeline struct {
 	// ID and Cluster are in hexadecimal. A cluster's first timeline at a location has the cluster's
 	// id as its ID.
@@ -41,7 +41,7 @@ type Timeline struct {
 	Cluster string `json:"cluster_id"`
 	Name    string `json:"name"`
 	// Began is when the timeline's backup was configured. Last is roughly when the backup was last
-	// written to. Both are zero if the bucket has no object that shows a time.
+	// written to. Both are zero if the bucket contains no object that shows a time.
 	Began time.Time `json:"began,omitzero"`
 	Last  time.Time `json:"last,omitzero"`
 
@@ -64,11 +64,11 @@ func (l Timeline) sortTime() time.Time { return l.Began.Add(l.setBack) }
 // Both kinds hold the cluster's name.
 type FoundTimeline struct {
 	ID, Cluster wire.ClusterID
-	// nameObject is an object that holds the cluster's name. hasMarker says that the timeline has
+	// nameObject is an object that holds the cluster's name. HasMarker says that the timeline has
 	// its object in records.ClustersFolder.
 	nameObject bucket.Object
 	HasMarker  bool
-	// Series has the numbers from the timeline's series entries.
+	// Series holds the numbers from the timeline's series entries.
 	Series []uint64
 	// Began is the time of the earliest series entry, or 0 if there is none.
 	Began int64
@@ -102,7 +102,7 @@ func FindTimelines(ctx context.Context, b bucket.Bucket) (map[wire.ClusterID]Fou
 					nameObject: o,
 					HasMarker:  l.HasMarker,
 					Series:     append(l.Series, e.Series),
-					// keep the earlier time; l.began is 0 at the first entry
+					// Keep the earlier time. l.Began is 0 at the first entry
 					Began:  min(cmp.Or(l.Began, e.Time), e.Time),
 					Latest: l.Latest,
 				}
@@ -112,7 +112,7 @@ func FindTimelines(ctx context.Context, b bucket.Bucket) (map[wire.ClusterID]Fou
 	return timelines, nil
 }
 
-// HasHistory reports whether the folder of the timeline id has any backed-up data.
+// HasHistory reports whether the folder of the timeline id contains any backed-up data.
 func HasHistory(ctx context.Context, b bucket.Bucket, id wire.ClusterID) (bool, error) {
 	folders := []string{records.GroupsFolder(id), records.PacksFolder(id), records.KeyspacesFolder(id, "")}
 	for _, folder := range folders {
@@ -219,8 +219,8 @@ func ChooseTimeline(ctx context.Context, b bucket.Bucket, s Source) (FoundTimeli
 		return FoundTimeline{}, fmt.Errorf("read %s: %w", s.URL, err)
 	}
 
-	// If the operator has given a whole id and not only a prefix, the timeline can be found even if
-	// its marker and its series entries are lost. So if all lacks that id, look into the timeline's
+	// If the operator gave a whole id and not only a prefix, the timeline can be found even if its
+	// marker and its series entries are lost. So if that id is not in all, look into the timeline's
 	// folder.
 	if id, isFullID := records.ParseID(cmp.Or(s.Timeline, s.Cluster)); isFullID && all[id].ID != id {
 		if has, err := HasHistory(ctx, b, id); err != nil {
@@ -265,8 +265,8 @@ func ChooseTimeline(ctx context.Context, b bucket.Bucket, s Source) (FoundTimeli
 		ErrNoMoment, s.URL, problem, FormatTimelines(timelines))
 }
 
-// fits reports whether both s.Cluster and s.Life match the timeline. They are prefixes of ids, so
-// an empty one matches all. s.Cluster may match the cluster's id or the timeline's.
+// fits reports whether both s.Cluster and s.Timeline match the timeline. They are prefixes of ids,
+// so an empty one matches all. s.Cluster may match the cluster's id or the timeline's.
 func (f *FoundTimeline) fits(s Source) bool {
 	hasPrefix := func(id wire.ClusterID, prefix string) bool {
 		return strings.HasPrefix(id.String(), strings.ToLower(prefix))
@@ -286,8 +286,8 @@ func FormatTimelines(timelines []Timeline) string {
 	return strings.Join(offers, ", ")
 }
 
-// LatestOf returns the last of timelines that has any data. lives are sorted oldest first. A
-// timeline without data is left behind if configuring the backup fails. found is false if the
+// LatestOf returns the last of timelines that contains any data. timelines are sorted oldest first.
+// A timeline without data is left behind if configuring the backup fails. found is false if the
 // timelines have different names or ran at the same time. They may then belong to unrelated
 // clusters, or to a cluster and a clone of its disks.
 func LatestOf(ctx context.Context, b bucket.Bucket, timelines []Timeline) (id wire.ClusterID, found bool, _ error) {
@@ -322,7 +322,7 @@ func LatestOf(ctx context.Context, b bucket.Bucket, timelines []Timeline) (id wi
 func ranAlongside(ctx context.Context, b bucket.Bucket, earlier, later Timeline) (bool, error) {
 	earlierID, _ := records.ParseID(earlier.ID)
 	laterID, _ := records.ParseID(later.ID)
-	// Life.Last lacks the packs that were just sorted, but the inventory has their times.
+	// Timeline.Last omits the packs that were just sorted, but the inventory lists their times.
 	recorded, err := NewReader(b, earlierID).ReadInventory(ctx)
 	if err != nil && !errors.Is(err, ErrInventoryUnusable) {
 		return false, err
@@ -342,8 +342,8 @@ func ranAlongside(ctx context.Context, b bucket.Bucket, earlier, later Timeline)
 	return WasLeftAfterRevert(ctx, b, earlierID)
 }
 
-// EarlierTimelines returns the ids of the timelines in found from which the timeline descendant has
-// arisen by one or more recoveries, newest first.
+// EarlierTimelines returns the ids of the timelines in found from which the timeline descendant
+// arose by one or more recoveries, newest first.
 func EarlierTimelines(found map[wire.ClusterID]FoundTimeline, descendant wire.ClusterID) (ids []wire.ClusterID) {
 	distance := func(id wire.ClusterID) int8 { return records.RecoveriesBetween(id, descendant) }
 	for id := range found {
@@ -357,7 +357,7 @@ func EarlierTimelines(found map[wire.ClusterID]FoundTimeline, descendant wire.Cl
 	return ids
 }
 
-// WasLeftAfterRevert reports whether a cluster has found another history in the folder of timeline,
+// WasLeftAfterRevert reports whether a cluster found another history in the folder of timeline,
 // although the folder had agreed with its last recovery.
 func WasLeftAfterRevert(ctx context.Context, b bucket.Bucket, timeline wire.ClusterID) (bool, error) {
 	markers := map[string]bool{}

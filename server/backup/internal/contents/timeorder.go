@@ -14,8 +14,8 @@ import (
 // This file finds the points in time to which a backup cannot be restored with certainty, because a
 // clock was wrong.
 //
-// The log has the true order of the commands, and their times come from the clocks of its leaders.
-// A fall is a place where the times go backwards:
+// The log gives the true order of the commands, and their times come from the clocks of its
+// leaders. A fall is a place where the times go backwards:
 //
 //	index   1      2      3      4      5
 //	time    10:00  10:01  11:02  10:03  10:04
@@ -23,25 +23,15 @@ import (
 // Either a clock was ahead before the fall, or one was behind after it, and nothing says which. The
 // two cases give different states for a time such as 10:03, so that time is in doubt.
 //
-// The backup stores a log in pieces, which are of three kinds:
-//   - records.KindChanges is a run of commands.
-//   - records.KindBase, a base, is the whole state of a keyspace.
-//   - records.KindSnapshot is the whole state of a group that is not a keyspace.
-//
-// Each piece has an extent, which is known without downloading the piece. The extent says that the
-// piece covers the indexes after From up to To, and the times from First to Last, and that the
-// keyspace is at Revision after it.
-//
-// A timeline condenses the times into stretches, and begins a new one at each fall or pause of more
-// than a few seconds. fallBetween then works out which times each fall puts in doubt. All times of
-// type int64 are in Unix milliseconds.
+// A TimeOrder condenses the times into stretches, and begins a new one at each fall or pause of
+// more than a few seconds. fallBetween then works out which times each fall puts in doubt.
 
 const (
 	// OrdinarySkew is how far the times may go backwards, in milliseconds, before a clock counts
 	// as wrong.
 	OrdinarySkew = 5_000
 	// futureSkew is how far a time may be ahead of this machine's clock, in milliseconds. It is
-	// larger than ordinarySkew, because this machine may be a workstation with a less exact clock.
+	// larger than OrdinarySkew, because this machine may be a workstation with a less exact clock.
 	futureSkew = 60_000
 	// NoticedWithin limits how long a clock is assumed to have stayed wrong, as a multiple of its
 	// error. For example, a clock that is off by an hour is assumed to be corrected within
@@ -52,7 +42,7 @@ const (
 // IsFuture reports whether a time is clearly later than now. Both are in Unix milliseconds.
 func IsFuture(at, now int64) bool { return at > now+futureSkew }
 
-// stretch is a run of a log whose times neither fall nor pause for more than ordinarySkew.
+// stretch is a run of a log whose times neither fall nor pause for more than OrdinarySkew.
 type stretch struct {
 	// afterIndex is the index before the stretch's first command. first and last are the times at
 	// which the stretch begins and ends.
@@ -72,11 +62,11 @@ type TimeOrder struct {
 	pending  []Piece
 	reached  wire.Index
 	revision int64
-	// PrecedesRecovery says that readAhead has found a recovery among the next commands.
+	// PrecedesRecovery says that a replay, reading ahead, found a recovery among the next commands.
 	PrecedesRecovery bool
 }
 
-// NewTimeOrder returns a timeline in which all pieces of a group are pending.
+// NewTimeOrder returns a TimeOrder in which all pieces of a group are pending.
 func NewTimeOrder(history *History) *TimeOrder {
 	t := &TimeOrder{pending: append(history.history(), history.OfKind(records.KindSnapshot)...)}
 	// Begin with the time of the first base, because the pause between it and the first command may
@@ -106,7 +96,7 @@ func (t *TimeOrder) Checkpoint() (rollBack func()) {
 // add records the time of what follows the index t.reached.
 func (t *TimeOrder) add(at int64) {
 	n := len(t.stretches)
-	// Extend the last stretch if at is within ordinarySkew of its end, in either direction.
+	// Extend the last stretch if at is within OrdinarySkew of its end, in either direction.
 	if n > 0 && max(at-t.stretches[n-1].last, t.stretches[n-1].last-at) <= OrdinarySkew {
 		t.stretches[n-1].last = max(at, t.stretches[n-1].last)
 	} else {
@@ -145,7 +135,7 @@ const (
 )
 
 // ConsumePieces removes the pending pieces that end at or before index, and records the times of
-// their extents. If commandsRecorded is set, AddCommand has already seen their commands, and the
+// their extents. If commandsRecorded is set, AddCommand recorded their commands already, and the
 // extents of changes are skipped.
 func (t *TimeOrder) ConsumePieces(index wire.Index, commandsRecorded bool) {
 	for ; len(t.pending) > 0 && t.pending[0].To <= index; t.pending = t.pending[1:] {
@@ -161,8 +151,8 @@ func (t *TimeOrder) ConsumePieces(index wire.Index, commandsRecorded bool) {
 		case commandsRecorded || p.To <= t.reached:
 			// The times of these changes are recorded already.
 		case p.Revision == t.revision:
-			// The revision has not moved, so the piece may have no command. Its time is then that
-			// of its upload, which is only an upper bound.
+			// The revision did not move, so the piece may have no command. Its time is then the
+			// time of its upload, which is only an upper bound.
 			t.addBound(p.Last)
 		default:
 			t.addChanges(p.Extent)
@@ -214,7 +204,7 @@ func (t *TimeOrder) FallsWith(e records.Extent) bool {
 	return false
 }
 
-// Fall is a location at which the times go back. All its times are in Unix milliseconds.
+// Fall is a place in the log where the times go back. All its times are in Unix milliseconds.
 type Fall struct {
 	// AfterIndex is the last index before the fall. DoubtAfterIndex is an earlier or equal index,
 	// which comes before all commands whose times are in doubt.
@@ -223,7 +213,7 @@ type Fall struct {
 	High, Low int64
 	// The times in doubt are those in [DoubtFrom, DoubtUntil).
 	DoubtFrom, DoubtUntil int64
-	// ToNow says that the log ends with a time in the future. low is then the present time on this
+	// ToNow says that the log ends with a time in the future. Low is then the present time on this
 	// machine.
 	ToNow bool
 }
@@ -263,7 +253,8 @@ func fallBetween(before, after []stretch) Fall {
 	return f
 }
 
-// mayHideJump reports whether s has unread commands, and is long enough for a jump of that size.
+// mayHideJump reports whether s contains unread commands, and is long enough for a jump of that
+// size.
 func (s stretch) mayHideJump(size int64) bool { return s.unread && s.last-s.first >= size }
 
 // extendDoubtBack lowers f.DoubtFrom to the place where a clock may have jumped ahead. That is a

@@ -11,27 +11,29 @@ import (
 	"flotilla/snapshotstream"
 )
 
+// ErrSnapshotLost says that the records of uploads show a later snapshot than the bucket contains.
 var ErrSnapshotLost = errors.New("its last snapshot is missing from the backup")
 
 // uploads is what the bucket records of the objects that it once had. Without that record, a folder
-// that has lost its newest objects looks like an intact, older backup. Each audit carries the
-// record of a lost object over into the inventory that it writes (see rememberLost).
+// that lost its newest objects looks like an intact, older backup. Each audit carries the record of
+// a lost object over into the inventory that it writes (see RememberLost).
 //
 // The records must be read before the objects are listed. Otherwise an object that was uploaded in
 // between would seem lost.
 type uploads struct {
 	// Recorded is the union of the inventory's readable parts. It need not be sealed or current.
-	// Each of its entries has existed, and the retention keeps the end of every history.
+	// Each of its entries once existed, and the retention keeps the end of every history.
 	Recorded *Inventory
-	// Marks are the stored watermarks, raised to the ends that recorded has. For a snapshot, a
-	// stored one has the index in its header, which is usually above that in its key.
+	// Marks are the stored watermarks, raised to the ends in Recorded. For a snapshot, a stored one
+	// records the index in its header, which is usually above the index in its key.
 	Marks Watermarks
-	// MarkKeys are the objects with watermarks. unreadMarks says why they could not be read. A
-	// restore goes on without them, since the data matters more than this part of the record.
+	// MarkKeys are the objects with watermarks. UnreadMarks says why they could not be read. A
+	// restore continues without them, since the data matters more than this part of the record.
 	MarkKeys    []string
 	UnreadMarks error
 }
 
+// ReadUploads reads the watermarks and the inventory.
 func (r *Reader) ReadUploads(ctx context.Context) (u uploads, err error) {
 	u.Marks, u.MarkKeys, u.UnreadMarks = ReadWatermarks(ctx, r.Bucket, r.TimelineID)
 	if u.UnreadMarks != nil {
@@ -53,7 +55,7 @@ func (u uploads) hasSameObjects(other uploads) bool {
 	return slices.Equal(u.MarkKeys, other.MarkKeys) && slices.Equal(u.Recorded.Replaces, other.Recorded.Replaces)
 }
 
-// End returns the highest log index that v has of a history, or 0.
+// End returns the highest log index that v records of a history, or 0.
 func (v *Inventory) End(id records.HistoryID) (end wire.Index) {
 	for _, e := range v.Entries[id] {
 		end = max(end, e.To)
@@ -61,7 +63,7 @@ func (v *Inventory) End(id records.HistoryID) (end wire.Index) {
 	return end
 }
 
-// lastChange returns the time of the latest changes that v has of any keyspace, or 0.
+// lastChange returns the time of the latest changes that v records of any keyspace, or 0.
 func (v *Inventory) lastChange() (last int64) {
 	for _, entries := range v.Entries {
 		for _, e := range entries {
@@ -114,7 +116,8 @@ func (a *Account) withLost(ctx context.Context, id wire.GroupID, snapshots []Pie
 			return snapshots
 		}
 	}
-	// A watermark lacks the snapshot's time, so that of the last successful audit stands for it.
+	// A watermark does not record the snapshot's time, so use the time of the last successful
+	// audit.
 	at := max(newest.Last, mark.Seen)
 	lost := records.Extent{Kind: records.KindSnapshot, Group: id, To: mark.To, First: at, Last: at}
 	return append(snapshots, a.Reader.lostSnapshot(lost))
@@ -144,7 +147,7 @@ func (r *Reader) snapshotIndex(ctx context.Context, p Piece) (index wire.Index, 
 	return index, err
 }
 
-// ListedEnd has the highest log index and the latest time of the data of a history.
+// ListedEnd holds the highest log index and the latest time of the data of a history.
 type ListedEnd struct {
 	To   wire.Index
 	Last int64
@@ -153,6 +156,7 @@ type ListedEnd struct {
 // IsZero reports whether there is no data. To alone does not tell: a base may be at index 0.
 func (end ListedEnd) IsZero() bool { return end == ListedEnd{} }
 
+// End returns where the history's data ends. Markers do not count.
 func (history *History) End() (end ListedEnd) {
 	for _, p := range history.Pieces {
 		if p.Kind != records.KindEnded && p.Kind != records.KindBegan {

@@ -75,8 +75,8 @@ func EachWatermarkObject(
 		if err != nil {
 			return fmt.Errorf("list %s: %w", records.WatermarksFolder(timeline), err)
 		}
-		// Skip objects that the backup has not written. Its own have a name that records.PackTime
-		// can parse (see records.WatermarksKey).
+		// Skip objects that the backup did not write. Its own have a name that records.PackTime can
+		// parse (see records.WatermarksKey).
 		if _, ours := records.PackTime(o.Key); !ours {
 			continue
 		}
@@ -99,11 +99,11 @@ func EachWatermarkObject(
 }
 
 // completeUntil returns the time up to which the state at the end of chain c is known to have been
-// the keyspace's state. That is the time of the chain's last change (c.end.Last), or the
+// the keyspace's state. That is the time of the chain's last change (c.End.Last), or the
 // watermark's Until if that is later.
 //
-// It fails if the watermark has a higher index than the chain reaches. The folder then once had
-// later changes, and has lost them. The watermarks must have been read before the chain was listed.
+// It fails if the watermark records a higher index than the chain reaches. The folder then once had
+// later changes, and lost them. The watermarks must have been read before the chain was listed.
 // Otherwise changes that were uploaded in between would seem lost.
 func (marks Watermarks) completeUntil(c Chain) (time.Time, error) {
 	mark := marks[c.Base.Group]

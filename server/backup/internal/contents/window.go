@@ -21,8 +21,8 @@ import (
 //  3. If those changes do not form a chain that passes the moment, it leaves out one more digit,
 //     and lists ten times as many.
 //
-// The prefixes are only a guess, and nothing relies on them. A window counts only if its chain has
-// no hole from the base to beyond the moment. Otherwise the whole folder is listed.
+// The prefixes are only a guess, and nothing relies on them. A window counts only if its chain
+// contains no hole from the base to beyond the moment. Otherwise the whole folder is listed.
 //
 // The numbers in keys are not padded, so a prefix also matches indexes with more digits. Those are
 // later ones. The requests can therefore grow with the time since the moment, but hardly with the
@@ -97,7 +97,7 @@ func (history *History) basesAround(m Moment) (base, next Piece, found bool) {
 	return Piece{}, Piece{}, false
 }
 
-// passes reports whether c has all that a restore to m reads. For a time, that includes the
+// passes reports whether c contains all that a restore to m reads. For a time, that includes the
 // commands in which readAhead looks for a wrong clock.
 func (c *Chain) passes(m Moment) bool {
 	first := slices.IndexFunc(c.Changes, m.precedes)
@@ -130,7 +130,7 @@ func changesPrefixes(folder string, from, to, distance wire.Index) []string {
 	return slices.Compact(prefixes)
 }
 
-// with returns a copy of the history that also has the listed objects.
+// with returns a copy of the history that also contains the listed objects.
 func (history *History) with(listed []Piece) *History {
 	pieces := slices.Clone(history.Pieces)
 	has := map[string]bool{}

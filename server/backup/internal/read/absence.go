@@ -14,20 +14,21 @@ import (
 )
 
 // When the backup returns to a location, each keyspace gets a new base there. One that was deleted
-// or replaced in the meantime gets none, so its history looks complete although it may lack the
-// last writes. The saved catalogs show that: the backup has left a location between the last
-// catalog that has the keyspace, and the next.
+// or replaced in the meantime gets none, so its history looks complete although the last writes may
+// be missing. The saved catalogs show that: the backup left a location between the last catalog
+// that contains the keyspace, and the next.
 
 // Absence is a time in which the backup was not at a location.
 type Absence struct {
-	// Elsewhere has the locations at which it was instead. It is empty if the backup was stopped.
+	// Elsewhere lists the locations at which it was instead. It is empty if the backup was stopped.
 	Elsewhere []catalog.FormerBackup
 }
 
 // Describe returns the warning for a restore of the keyspace name.
 func (a *Absence) Describe(name string) string {
 	if len(a.Elsewhere) == 0 {
-		return fmt.Sprintf("%s was deleted or replaced while the backup was stopped, so this state may lack its last writes", name)
+		return fmt.Sprintf("%s was deleted or replaced while the backup was stopped, "+
+			"so this state may be missing its last writes", name)
 	}
 	var flags []string
 	for _, location := range slices.Backward(a.Elsewhere) {
@@ -37,12 +38,13 @@ func (a *Absence) Describe(name string) string {
 		}
 		flags = append(flags, from.String())
 	}
-	return fmt.Sprintf("%s was deleted or replaced while the backup was at another location, so this state may lack its last writes: "+
+	return fmt.Sprintf("%s was deleted or replaced while the backup was at another location, "+
+		"so this state may be missing its last writes: "+
 		"look for them with %s", name, strings.Join(flags, ", or "))
 }
 
-// absenceAtEnd returns the absence in which the group id has ceased to be backed up, or nil. A
-// restore needs no catalog, so one that is unusable is no error.
+// absenceAtEnd returns the absence in which the group id ceased to be backed up, or nil. A restore
+// needs no catalog, so one that is unusable is no error.
 func absenceAtEnd(ctx context.Context, a *contents.Account, id wire.GroupID) (*Absence, error) {
 	hasEnded := func(c contents.SavedCatalog) bool {
 		g, _ := c.FindGroup(id)

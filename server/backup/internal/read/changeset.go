@@ -17,12 +17,12 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// This file reads what a range of revisions has changed. It replays the chain from the last base
-// before the range up to the range's end. The temporary store keeps every version since that base,
-// so its index then gives both pairs of each key, in the order of the keys, and nothing has to be
-// sorted. laterwrites.go goes on from there.
+// This file reads what a range of revisions changed. It replays the chain from the last base before
+// the range up to the range's end. The temporary store keeps every version since that base, so its
+// index then gives both pairs of each key, in the order of the keys, and nothing needs to be
+// sorted. laterwrites.go continues from there.
 
-// ChangeQuery asks what the revisions from First through Last have changed. It is exported for
+// ChangeQuery asks what the revisions from First through Last changed. It is exported for
 // flotilla's own packages.
 type ChangeQuery struct {
 	Name string
@@ -33,18 +33,18 @@ type ChangeQuery struct {
 	First, Last int64
 }
 
-// KeyChange is what the revisions of a ChangeQuery have done to one key. It is exported for
-// flotilla's own packages.
+// KeyChange is what the revisions of a ChangeQuery did to one key. It is exported for flotilla's
+// own packages.
 type KeyChange struct {
 	Key []byte
 	// Before and After are the pairs before the first revision and after the last. They have no
 	// Key, and are zero if the key did not exist.
 	Before, After mvccwire.KeyValue
-	// WrittenLater says that the backup shows a later write. Reader.FindLaterWrites sets it, and
-	// only for a deletion, because for any other change the live key shows it.
+	// WrittenLater says that the backup shows a later write. FindLaterWrites sets it, and only for
+	// a deletion, because for any other change the live key shows it.
 	WrittenLater bool
-	// EndsLease says that the query is for one revision, and that this has ended the key's lease.
-	// In a range of revisions, unrelated leases expire all the time.
+	// EndsLease says that the query is for one revision, and that this ended the key's lease. In a
+	// range of revisions, unrelated leases expire all the time.
 	EndsLease bool
 }
 
@@ -52,17 +52,17 @@ type KeyChange struct {
 // exported for flotilla's own packages.
 func (c KeyChange) IsDeletion() bool { return c.Before.ModRevision != 0 && c.After.ModRevision == 0 }
 
-// ChangeSet is the answer to a ChangeQuery. All of it has passed the backup's checksums. It lies in
+// ChangeSet is the answer to a ChangeQuery. All of it passed the backup's checksums. It lies in
 // temporary files, and must be closed. It is exported for flotilla's own packages.
 type ChangeSet struct {
-	// Group is the keyspace that has had the revisions.
+	// Group is the keyspace that created the revisions.
 	Group wire.GroupID
 	// Keys is the number of changes, and Deletions the number of those that are deletions.
 	Keys, Deletions int
 	// Avoided is as in a State.
 	Avoided []string
 
-	// EndGroup and EndRevision say how far Reader.FindLaterWrites has read.
+	// EndGroup and EndRevision say how far FindLaterWrites read.
 	EndGroup    wire.GroupID
 	EndRevision int64
 	// Doubt, unless it is nil, says why a deleted key may have been written later although its
@@ -71,7 +71,7 @@ type ChangeSet struct {
 
 	query   ChangeQuery
 	changes *templist.List[KeyChange]
-	// state is where the replay has stopped. It is nil if no later write is left to look for.
+	// state is where the replay stopped. It is nil if no later write is left to look for.
 	state *State
 }
 
@@ -90,10 +90,9 @@ func (c *ChangeSet) closeState() error {
 	return s.Close()
 }
 
-// ReadChangeSet reads what q asks for. As in a Moment, a revision is that of the last keyspace of
-// the name that has had it. It fails unless one chain of one of q.Groups leads through all the
-// revisions. Errors are ErrOtherTenant, and those of Restore. It is exported for flotilla's own
-// packages.
+// ReadChangeSet reads what q asks for. As in a Moment, a revision belongs to the last keyspace of
+// the name that reached it. It fails unless one chain of one of q.Groups leads through all the
+// revisions. Errors are ErrOtherTenant, and the errors of Restore.
 func ReadChangeSet(ctx context.Context, r *Replayer, q ChangeQuery) (set *ChangeSet, err error) {
 	if err := catalog.CheckKeyspaceName(q.Name); err != nil {
 		return nil, err
@@ -101,7 +100,12 @@ func ReadChangeSet(ctx context.Context, r *Replayer, q ChangeQuery) (set *Change
 	if q.First < 1 || q.Last < q.First {
 		return nil, fmt.Errorf("%w: there are no revisions from %d to %d", contents.ErrNoMoment, q.First, q.Last)
 	}
-	asked := contents.Question{Names: []string{q.Name}, Moment: contents.Moment{Revision: q.Last}, Need: contents.WholeHistory, Waits: true}
+	asked := contents.Question{
+		Names:  []string{q.Name},
+		Moment: contents.Moment{Revision: q.Last},
+		Need:   contents.WholeHistory,
+		Waits:  true,
+	}
 	err = r.reader.Consult(ctx, asked, func(a *contents.Account) (err error) {
 		set, err = readChangeSetIn(ctx, a, r, q)
 		return err
@@ -156,14 +160,20 @@ func chainThrough(history *contents.History, first, last int64) (contents.Chain,
 		}
 		return c, nil
 	}
-	return contents.Chain{}, fmt.Errorf("%w: it lacks the state before revision %d, because it has the changes of this keyspace "+
-		"only after revision %d at %s, where a restore has replaced the keyspace or its backup begins",
+	return contents.Chain{}, fmt.Errorf("%w: the state before revision %d is missing, "+
+		"because the backup contains the changes of this keyspace "+
+		"only after revision %d at %s, where a restore replaced the keyspace or its backup begins",
 		contents.ErrNoMoment, first, bases[0].Revision, contents.FormatTime(bases[0].Last))
 }
 
-// replayThrough replays the chain target until it has the revisions of q. Where a piece is
-// unusable, it tries other pieces of the history, as replayWithFallback does.
-func (r *Replayer) replayThrough(ctx context.Context, history *contents.History, target contents.Chain, q ChangeQuery) (*State, error) {
+// replayThrough replays the chain target until the state includes the revisions of q. Where a piece
+// is unusable, it tries other pieces of the history, as replayWithFallback does.
+func (r *Replayer) replayThrough(
+	ctx context.Context,
+	history *contents.History,
+	target contents.Chain,
+	q ChangeQuery,
+) (*State, error) {
 	if _, err := r.checkSpace(ctx, []contents.Chain{target}, contents.Moment{Revision: q.Last}); err != nil {
 		return nil, err
 	}
@@ -240,7 +250,7 @@ func (s *State) isMissingLease(id int64) (bool, error) {
 	return len(next) == 0 || next[0].ID != id, err
 }
 
-// disjoint returns ranges that are in order and do not overlap, and that have the keys of the given
+// disjoint returns sorted ranges that do not overlap, and that cover the same keys as the given
 // ones. For no range it returns all keys.
 func disjoint(ranges []mvccwire.KeyRange) (merged []mvccwire.KeyRange) {
 	if len(ranges) == 0 {

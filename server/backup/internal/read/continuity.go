@@ -9,19 +9,19 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// continuityCheck verifies that one section of changes continues what a replay has applied so far.
-// A records.ParentHash is the hash of one command, the one on which later commands build. The check
-// compares two such hashes for the last index that the replay has applied: that of the replay's
-// command there, and that of the command which the section expects there. If they differ, the
+// continuityCheck verifies that one section of changes continues what a replay applied so far. A
+// records.ParentHash is the hash of one command, the one on which later commands build. The check
+// compares two such hashes for the last index that the replay applied: the hash of the replay's
+// command there, and the hash of the command which the section expects there. If they differ, the
 // replay and the section come from different clusters.
 type continuityCheck struct {
-	// appliedIndex is the last index that the replay has applied, and replayHash is the hash of the
+	// appliedIndex is the last index that the replay applied, and replayHash is the hash of the
 	// replay's command at that index.
 	appliedIndex flotilla.Index
 	replayHash   records.ParentHash
 	// sectionHash is the section's hash for appliedIndex. overlaps says that the section contains
-	// that entry itself. A zero sectionHash then means that the entry has no command. Otherwise it
-	// means that the hash is unknown.
+	// that entry itself. A zero sectionHash then means that the entry contains no command.
+	// Otherwise it means that the hash is unknown.
 	sectionHash records.ParentHash
 	overlaps    bool
 }
@@ -45,21 +45,20 @@ func newContinuityCheck(
 	}
 }
 
-// skip is called with each command of the section that the replay has applied already, and
-// so skips.
+// skip is called with each command of the section that the replay applied already, and so skips.
 func (s *continuityCheck) skip(c records.Change) {
 	if c.Index == s.appliedIndex {
 		s.sectionHash = records.ParentHashOf(c.Command)
 	}
 }
 
-// check returns ErrMixed if the hashes differ. Call it after skip has seen all commands that the
-// replay has already applied.
+// check returns ErrMixed if the hashes differ. Call it after skip was given all commands that the
+// replay already applied.
 func (s *continuityCheck) check() error {
 	replayKnown := s.replayHash != records.ParentHash{}
 	sectionKnown := s.overlaps || s.sectionHash != records.ParentHash{}
 	if replayKnown && sectionKnown && s.sectionHash != s.replayHash {
-		return fmt.Errorf("%w: this object continues another command at index %d than the one before it has",
+		return fmt.Errorf("%w: this object and the one before it disagree on the command at index %d",
 			contents.ErrMixed, s.appliedIndex)
 	}
 	return nil

@@ -16,8 +16,8 @@ import (
 // packs before then looks intact. A running keyspace shows such a loss by its own revision. A
 // deleted one shows it by the revisions in its last saved row (catalog.Tenure).
 
-// ErrEndsBeforeDeletion says that the backup lacks the last writes of a deleted keyspace. An error
-// that is this is ErrNoMoment too. It is exported for flotilla's own packages.
+// ErrEndsBeforeDeletion says that the last writes of a deleted keyspace are missing. Such an error
+// also matches ErrNoMoment.
 var ErrEndsBeforeDeletion = errors.New("its last writes are missing")
 
 // checkReachesDeletion fails if the keyspace id is deleted, and end, its last state in the backup,
@@ -34,15 +34,16 @@ func checkReachesDeletion(ctx context.Context, a *contents.Account, id records.H
 		return err
 	}
 
-	// The deletion has waited for a catalog with the revisions. If the bucket has lost that, it has
-	// lost uploads from the very time of the last writes.
+	// The deletion waited for a catalog with the revisions. If the bucket lost that, it lost
+	// uploads from the very time of the last writes.
 	hadRevisions := row.Next.View != nil && row.In.Level() >= level.Version11
 	if hadRevisions && row.Last.Revision == 0 && a.Reader.CheckNoneLostBetween(row.In, row.Next) != nil {
 		return fmt.Errorf("%w: uploads from just before the deletion of keyspace %s are missing, "+
-			"and may have had its last writes; --revision %d gives what is left", contents.ErrNoMoment, id.Name, end.Revision)
+			"and may have contained its last writes; --revision %d gives what is left",
+			contents.ErrNoMoment, id.Name, end.Revision)
 	}
 	if end.AuthRevision < row.Last.AuthRevision && end.Revision >= row.Last.Revision {
-		return fmt.Errorf("%w: keyspace %s has changed its users or roles before its deletion, and %w; "+
+		return fmt.Errorf("%w: keyspace %s changed its users or roles before its deletion, and %w; "+
 			"--revision %d gives what is left", contents.ErrNoMoment, id.Name, ErrEndsBeforeDeletion, end.Revision)
 	}
 	return checkReachesRevision(id.Name, row.Last.Revision, end.Revision)
@@ -57,7 +58,7 @@ func checkReachesRevision(name string, deletedAt, revision int64) error {
 		contents.ErrNoMoment, name, deletedAt, ErrEndsBeforeDeletion, revision)
 }
 
-// noteDeletions remembers the revisions of the keyspaces whose deletion has begun in a catalog.
+// noteDeletions remembers the revisions of the keyspaces whose deletion began in a catalog.
 func (x *Verification) noteDeletions(view *catalog.View) {
 	for g := range view.Live() {
 		x.noteDeletion(g)
@@ -74,7 +75,7 @@ func (x *Verification) noteDeletion(g *catalog.Group) {
 	x.deletedAt[records.HistoryID{Name: g.OwnName(), Group: g.ID}] = g.Last.Revision
 }
 
-// lostBeforeDeletion fails if the history ends before a deletion that x has noted.
+// lostBeforeDeletion fails if the history ends before a deletion that x noted.
 func (x *Verification) lostBeforeDeletion(history *contents.History) error {
 	if !history.HasData() {
 		return nil

@@ -24,24 +24,19 @@ const recoveryLead = 60 * 1000
 // state a keyspace had at the requested time. A restore refuses such a time, and offers revisions
 // to choose from.
 //
-// A restore to a time loads a base, which is a full copy of the keyspace, and replays the commands
-// after it until one is dated later than that time. This is right only if the times rise along the
-// log. A fall is a place where they go backwards. Suppose that the commands 7, 8 and 9 are dated
-// 10:00, 11:05 and 10:10. Either 8 is dated too late or 9 too early, so the state at 10:30 may be
-// the one after 7, or the one after 9.
+// A restore to a time loads a base, and replays the commands after it until one is dated later than
+// that time. This is right only if the times rise along the log. A fall is a place where they go
+// backwards. Suppose that the commands 7, 8 and 9 are dated 10:00, 11:05 and 10:10. Either 8 is
+// dated too late or 9 too early, so the state at 10:30 may be the one after 7, or the one after 9.
 //
-// A timeline (timeorder.go) collects the times and finds the falls. In a fall f, the time drops
-// from f.high to f.low just after f.afterIndex. The commands whose times are in doubt begin after
-// f.DoubtAfterIndex. In the example, f.high is 11:05, f.low is 10:10 and f.afterIndex is 8.
-//
-// A piece is a stored base or run of commands. Its extent says that it covers the indexes up to To,
-// and the times from First to Last. A history is all pieces of one keyspace. A chain is a base with
-// the commands that follow it without a gap.
+// A contents.TimeOrder collects the times and finds the falls. In a fall f, the time drops from
+// f.High to f.Low just after f.AfterIndex. The commands whose times are in doubt begin after
+// f.DoubtAfterIndex. In the example, f.High is 11:05, f.Low is 10:10 and f.AfterIndex is 8.
 var ErrClock = fmt.Errorf("%w with certainty", contents.ErrNoMoment)
 
-// checkTimes returns errClock if a wrong clock leaves it in doubt whether s is the state at the
-// requested time (at). s is the result of replaying the chain c up to that time, and the timeline
-// (times) has recorded the commands of that replay.
+// checkTimes returns ErrClock if a wrong clock leaves it in doubt whether s is the state at the
+// requested time (at). s is the result of replaying the chain c up to that time, and times contains
+// the commands of that replay.
 func (r *Replayer) checkTimes(
 	ctx context.Context,
 	history *contents.History,
@@ -69,17 +64,18 @@ func (r *Replayer) checkTimes(
 	for _, revision := range slices.Compact(slices.Sorted(maps.Values(choices))) {
 		options = append(options, fmt.Sprint("--revision ", revision))
 	}
-	return fmt.Errorf("%w: keyspace %s has no known state at %s: %v; restore it with %s, or a revision near that, and check the result",
+	return fmt.Errorf("%w: keyspace %s has no known state at %s: %v; "+
+		"restore it with %s, or a revision near that, and check the result",
 		ErrClock, c.Base.Name, contents.FormatTime(at.UnixMilli()), f, strings.Join(options, " or "))
 }
 
 // readAhead adds the commands of c that follow index to times. It stops after the piece with a
-// command that is dated more than lookAhead after the first of them. It reads that piece to its
+// command that is dated more than LookAhead after the first of them. It reads that piece to its
 // end, because releases up to 0.6 sort falls into the middle of an object. That costs at most the
 // changes of one sorting. The restore itself does not need those commands, so an unusable piece is
 // no error.
 func (r *Replayer) readAhead(ctx context.Context, c contents.Chain, index wire.Index, times *contents.TimeOrder) error {
-	// Tell the timeline that the replay has reached index.
+	// Tell times that the replay reached index.
 	times.ConsumePieces(index, contents.CommandsSeen)
 	rest := contents.PiecesAfter(c.Changes, index)
 	if len(rest) == 0 {
@@ -141,7 +137,7 @@ func (r *Replayer) readAhead(ctx context.Context, c contents.Chain, index wire.I
 // For example, if the commands 7 to 10 are dated 10:00, 11:05, 10:10 and 10:40, then the choices
 // for 10:30 are the revisions after the commands 7, 8 and 9.
 //
-// It finds them by replaying the commands. complete says that the replay has reached all of them.
+// It finds them by replaying the commands. complete says that the replay reached all of them.
 func (r *Replayer) choicesAt(
 	ctx context.Context,
 	history *contents.History,
@@ -193,10 +189,10 @@ func (r *Replayer) choicesAt(
 	return choices, s.Index >= f.AfterIndex && beganEarlyEnough && sawEnough
 }
 
-// checkSuccessors returns errClock if, at the time at, the name may already have belonged to a
+// checkSuccessors returns ErrClock if, at the time at, the name may already have belonged to a
 // successor of the keyspace that c restores. A successor is a later keyspace of the same name, and
-// so follows it in histories. If a wrong clock has dated the successor's first base too late, the
-// restore has wrongly chosen the old keyspace.
+// so follows it in histories. If a wrong clock dated the successor's first base too late, the
+// restore may have wrongly chosen the old keyspace.
 func checkSuccessors(histories []*contents.History, c contents.Chain, at time.Time) error {
 	restored := slices.Index(histories, historyOf(histories, c))
 	for _, history := range histories[restored+1:] {
@@ -207,8 +203,8 @@ func checkSuccessors(histories []*contents.History, c contents.Chain, at time.Ti
 		}
 
 		// The successor's first base is dated too late if one of its later changes has an earlier
-		// time, or if its time is still in the future. Describe that as a fall. high is the time of
-		// the base, and low is the earliest of those other times. ToNow says that low is the
+		// time, or if its time is still in the future. Describe that as a fall. High is the time of
+		// the base, and Low is the earliest of those other times. ToNow says that Low is the
 		// present.
 		began, now := bases[0], time.Now().UnixMilli()
 		f := contents.Fall{High: began.First, Low: now, ToNow: true}
@@ -218,14 +214,15 @@ func checkSuccessors(histories []*contents.History, c contents.Chain, at time.Ti
 			}
 		}
 		// Estimate how early the successor may really have begun. The clock's error is
-		// f.high-f.low, and a wrong clock is assumed to be noticed within NoticedWithin times its
-		// error. So a clock that is an hour off may have been wrong for a day before f.low. But the
+		// f.High-f.Low, and a wrong clock is assumed to be noticed within NoticedWithin times its
+		// error. So a clock that is an hour off may have been wrong for a day before f.Low. But the
 		// successor cannot have begun before the old keyspace's last change.
 		doubtBegins := max(c.End.Last, f.Low-contents.NoticedWithin*(f.High-f.Low))
 		inDoubt := doubtBegins <= at.UnixMilli() && at.UnixMilli() <= now
 		// IsFuture is false for a fall that is small enough to be normal skew between clocks.
 		if contents.IsFuture(f.High, f.Low) && inDoubt {
-			return fmt.Errorf("%w: keyspace %s was replaced at an unknown time: %v; --revision %d gives the end of the old one, and --revision %d the beginning of the new one",
+			return fmt.Errorf("%w: keyspace %s was replaced at an unknown time: %v; "+
+				"--revision %d gives the end of the old one, and --revision %d the beginning of the new one",
 				ErrClock, began.Name, f, c.End.Revision, began.Revision)
 		}
 	}
@@ -244,17 +241,18 @@ func explainTimes(histories []*contents.History, m contents.Moment, err error) e
 	return err
 }
 
-// checkSnapshotTimes checks the groups that are not keyspaces, of which the backup has only
+// checkSnapshotTimes checks the groups that are not keyspaces, of which the backup contains only
 // snapshots. It adds a fault to the restore's plan for each group whose snapshots' times do not
 // show which of them was current at the requested time. It checks group 0, and the groups for which
-// the plan has picked a snapshot.
+// the plan picked a snapshot.
 func (p *Plan) checkSnapshotTimes() {
 	for _, id := range slices.Sorted(maps.Keys(p.Account.Groups)) {
 		_, used := p.Snapshots[id]
 		if p.moment.Time.IsZero() || (!used && id != wire.MetadataGroup) {
 			continue
 		}
-		if f, found := contents.NewTimeOrder(&contents.History{Pieces: p.Account.StoredSnapshots(id)}).FallAt(p.moment.Time); found {
+		times := contents.NewTimeOrder(&contents.History{Pieces: p.Account.StoredSnapshots(id)})
+		if f, found := times.FallAt(p.moment.Time); found {
 			what := fmt.Sprint("group ", id)
 			if id == wire.MetadataGroup {
 				what = "the list of keyspaces"

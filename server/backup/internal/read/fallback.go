@@ -14,12 +14,6 @@ import (
 // fallback searches for another way to restore a keyspace when a part of its backup is damaged or
 // unreadable.
 //
-// A keyspace's history in the bucket consists of pieces. A piece is either a base, which is a whole
-// state, or a run of changes. It covers the log indexes after From up to To, and the times from
-// First to Last. A chain is a base and the changes that follow it without a hole. Its field end is
-// its last piece. The moment is the time or the revision to restore, or zero for the latest state.
-// moment.precedes(p) reports whether the moment is earlier than the piece p.
-//
 // The target chain is chosen first, from all pieces. If one of its pieces turns out to be bad,
 // avoid takes that piece out, and next builds a chain from the remaining ones. That often works,
 // because there are several bases, and changes may overlap.
@@ -27,12 +21,12 @@ import (
 // An alternative chain is accepted only if it gives the state that the target chain would have
 // given (reachesMoment). Without that rule, a keyspace whose last piece is damaged would silently
 // be restored without its last writes. And if its only base were damaged, an earlier keyspace of
-// the same name would be restored in its location.
+// the same name would be restored in its place.
 type fallback struct {
 	target contents.Chain
 	moment contents.Moment
-	// usable has the pieces that are not known to be bad, and bad has the others. faults has the
-	// errors that reading the bad ones has given.
+	// usable holds the pieces that are not known to be bad, and bad the others. faults holds the
+	// errors from reading the bad ones.
 	usable contents.History
 	bad    []contents.Piece
 	faults []error
@@ -44,7 +38,7 @@ type fallback struct {
 // Two errors come with a state, which the caller must close:
 //   - A *PieceError means that no chain reaches m. The state is the furthest that can be recovered,
 //     or nil if there is none.
-//   - errClock means that the times recorded in the backup are in doubt. The state is the one that
+//   - ErrClock means that the times recorded in the backup are in doubt. The state is the one that
 //     those times select, which may not be the one at m.
 func (r *Replayer) replayWithFallback(
 	ctx context.Context,
@@ -56,8 +50,8 @@ func (r *Replayer) replayWithFallback(
 	for c, found := target, true; found; c, found = search.next() {
 		// times collects the recorded times during the replay, for checkTimes below.
 		times := contents.NewTimeOrder(history)
-		// stopped says that the replay has ended at a command that lies after the moment. Otherwise
-		// it has run to the end of the chain, which may be before the moment.
+		// stopped says that the replay ended at a command that lies after the moment. Otherwise it
+		// ran to the end of the chain, which may be before the moment.
 		s, stopped, err := r.replay(ctx, c, m, target.Base.To, times)
 		if f, ok := errors.AsType[*contents.PieceError](err); ok {
 			search.avoid(f)
@@ -69,7 +63,7 @@ func (r *Replayer) replayWithFallback(
 			return s, errors.Join(search.faults...)
 		}
 
-		// Latest says that the backup has no later state. That is so if the replay has reached the
+		// Latest says that the backup contains no later state. That is so if the replay reached the
 		// end of the target chain, and no piece lies beyond a gap after that chain.
 		s.Latest = !stopped && target.AfterGap == nil && c.End.To >= target.End.To
 		s.Avoided = search.avoided()
@@ -89,8 +83,8 @@ func (r *Replayer) replayWithFallback(
 	return nil, errors.Join(search.faults...)
 }
 
-// avoid removes the piece that has failed from the usable ones. If parts of that piece are intact,
-// they become usable pieces of their own.
+// avoid removes the piece that failed from the usable ones. If parts of that piece are intact, they
+// become usable pieces of their own.
 func (f *fallback) avoid(failure *contents.PieceError) {
 	others := slices.DeleteFunc(slices.Clone(f.usable.Pieces), func(p contents.Piece) bool {
 		return p.ID() == failure.Piece
@@ -100,7 +94,7 @@ func (f *fallback) avoid(failure *contents.PieceError) {
 	f.faults = append(f.faults, failure)
 }
 
-// avoided returns a sentence for each fault that the search has worked around.
+// avoided returns a sentence for each fault that the search worked around.
 func (f *fallback) avoided() (notes []string) {
 	for _, fault := range f.faults {
 		notes = append(notes, fmt.Sprintf("keyspace %s is complete without an object that cannot be used: %v",
@@ -150,16 +144,16 @@ func (f *fallback) reachesMoment(c contents.Chain, s *State) bool {
 		return m.Revision > 0 && s.Revision == m.Revision
 	}
 	// The moment is a time, and c ends before the target chain does. That is harmless if the first
-	// command that c lacks came after the moment. That command is in a bad piece, whose time First
-	// is still known. c must also have reached the target's base, since the moment is not before
-	// that base.
+	// command after c came after the moment. That command is in a bad piece, whose time First is
+	// still known. c must also have reached the target's base, since the moment is not before that
+	// base.
 	return c.End.To >= f.target.Base.To && slices.ContainsFunc(f.bad, func(p contents.Piece) bool {
 		return p.Kind == records.KindChanges && p.From <= c.End.To && c.End.To < p.To && p.IsAfter(f.moment)
 	})
 }
 
-// historyOf returns the one of histories to which the chain c belongs. Each history is that of
-// one group.
+// historyOf returns the one of histories to which the chain c belongs. Each history belongs to one
+// group.
 func historyOf(histories []*contents.History, c contents.Chain) *contents.History {
 	return histories[slices.IndexFunc(histories, func(history *contents.History) bool {
 		return history.Pieces[0].Group == c.Base.Group

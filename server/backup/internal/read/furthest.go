@@ -23,9 +23,9 @@ func (p *Plan) FurthestState(ctx context.Context, id wire.GroupID) (s *State, fa
 		if source.fromInventory && needsOlderPieces {
 			s, err = p.replayListed(ctx, source, s)
 		}
-		// A transient error may mean that an object has moved since it was listed, and reread will
-		// try again. List the history anew for that try, and use its new chain if that reaches as
-		// far as the old one.
+		// A transient error may mean that an object moved since it was listed, and Reread will try
+		// again. List the history anew for that try, and use its new chain if that reaches as far
+		// as the old one.
 		if !contents.IsTransient(err) {
 			return err
 		}
@@ -52,11 +52,10 @@ func (p *Plan) FurthestState(ctx context.Context, id wire.GroupID) (s *State, fa
 	return s, "", err
 }
 
-// replayListed replays a keyspace a second time, from a listing of the bucket. The first replay has
-// relied on the inventory, a stored list of only the newest objects, and has met an unusable object
-// or a wrong clock. A listing may show a way around that object, and shows which times are in
-// doubt. failed is the state that the first replay has reached, or nil, and is closed. The results
-// are those of replayWithFallback.
+// replayListed replays a keyspace a second time, from a listing of the bucket. The first replay
+// relied on the inventory, and met an unusable object or a wrong clock. A listing may show a way
+// around that object, and shows which times are in doubt. failed is the state that the first replay
+// reached, or nil, and is closed. It returns the same results as replayWithFallback.
 func (p *Plan) replayListed(ctx context.Context, source *keyspaceSource, failed *State) (*State, error) {
 	if failed != nil {
 		if err := failed.Close(); err != nil {

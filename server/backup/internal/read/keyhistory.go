@@ -48,28 +48,28 @@ const (
 	// EntryState is a key as it stands at the marker before it.
 	EntryState EntryKind = "state"
 
-	// EntryBegin says that the backup has nothing earlier.
+	// EntryBegin says that the backup contains nothing earlier.
 	EntryBegin EntryKind = "begin"
-	// EntryRestore says that a restore has replaced the keyspace.
+	// EntryRestore says that a restore replaced the keyspace.
 	EntryRestore EntryKind = "restore"
 	// EntryTakeover says that the keyspace was replaced after another site had taken the writes.
 	// Those are not listed.
 	EntryTakeover EntryKind = "takeover"
-	// EntryGap says that the backup lacks the changes since Entry.After.
+	// EntryGap says that the changes since Entry.After are missing.
 	EntryGap EntryKind = "gap"
-	// EntryRecovery says that a recovery or a promotion has made the revision jump. Writes that
-	// were acknowledged before it may have been lost.
+	// EntryRecovery says that a recovery or a promotion made the revision jump. Writes that were
+	// acknowledged before it may have been lost.
 	EntryRecovery EntryKind = "recovery"
 )
 
 // Entry is one item of a KeyHistory. It is exported for flotilla's own packages.
 type Entry struct {
 	Kind EntryKind
-	// Time and Revision are those of the change, or of the marker. Time is in Unix milliseconds.
+	// Time and Revision belong to the change, or to the marker. Time is in Unix milliseconds.
 	Time, Revision int64
-	// Pair has only the key for a deletion, and is zero for a marker.
+	// Pair contains only the key for a deletion, and is zero for a marker.
 	Pair mvccwire.KeyValue
-	// Previous is the pair that a change has replaced. It is zero if the key did not exist.
+	// Previous is the pair that a change replaced. It is zero if the key did not exist.
 	Previous mvccwire.KeyValue
 	// After is the time of the last known state before an EntryRestore or an EntryGap.
 	After int64
@@ -77,10 +77,10 @@ type Entry struct {
 	Copied bool
 }
 
-// KeyHistory is the answer to a KeyQuery. All of it has passed the backup's checksums. It lies in a
+// KeyHistory is the answer to a KeyQuery. All of it passed the backup's checksums. It lies in a
 // temporary file, and must be closed. It is exported for flotilla's own packages.
 type KeyHistory struct {
-	// Group and Revision are those of the last state that was read.
+	// Group and Revision belong to the last state that was read.
 	Group    wire.GroupID
 	Revision int64
 	// Complete is the time up to which no change is missing, besides those that a marker stands
@@ -88,7 +88,7 @@ type KeyHistory struct {
 	Complete time.Time
 	Latest   bool
 	// MayMissWrites says that the tenant may have made further changes by the time Complete: at
-	// another site, or before a recovery that has lost them.
+	// another site, or before a recovery that lost them.
 	MayMissWrites bool
 	// Missing, unless it is nil, describes the first stretch of the period whose changes are not
 	// listed, or may not be. What precedes an EntryBegin or an EntryRestore does not count, nor
@@ -126,7 +126,7 @@ var ErrOtherTenant = errors.New("the name belonged to another tenant then")
 // ReadKeyHistory lists the changes that q asks for. It fails if q.Since or q.Until is in doubt
 // because of a wrong clock, and if the name belonged to a keyspace outside q.Groups in between.
 // q.Since includes its whole millisecond, even with Source.ExactTimes. Errors are ErrOtherTenant,
-// and those of Restore. It is exported for flotilla's own packages.
+// and the errors of Restore.
 func ReadKeyHistory(ctx context.Context, r *Replayer, q KeyQuery) (h *KeyHistory, err error) {
 	if err := catalog.CheckKeyspaceName(q.Name); err != nil {
 		return nil, err
@@ -155,7 +155,7 @@ func ReadKeyHistory(ctx context.Context, r *Replayer, q KeyQuery) (h *KeyHistory
 	return h, nil
 }
 
-// leg is one chain of one of the keyspaces that have had a name.
+// leg is one chain of one of the keyspaces that owned a name.
 type leg struct {
 	history *contents.History
 	contents.Chain
@@ -191,7 +191,7 @@ func (s *keySearch) run(ctx context.Context) error {
 			marker = Entry{Kind: EntryGap, After: legs[i-1].End.Last}
 		case wasElsewhere:
 			marker = Entry{Kind: EntryTakeover}
-			h.lacks("another site took the writes of %s before %s", q.Name, contents.FormatTime(l.Base.Last))
+			h.noteMissing("another site took the writes of %s before %s", q.Name, contents.FormatTime(l.Base.Last))
 		default:
 			marker = Entry{Kind: EntryRestore, After: legs[i-1].End.Last}
 		}
@@ -230,31 +230,34 @@ func (s *keySearch) judgeEnd(ctx context.Context, l leg, last mvccwire.Summary) 
 	name, end := l.Base.Name, contents.FormatTime(l.End.Last)
 	switch {
 	case l.AfterGap != nil:
-		h.lacks("the backup of %s has a gap from revision %d at %s to %s", name, l.End.Revision, end, contents.FormatTime(l.AfterGap.First))
+		h.noteMissing("the backup of %s has a gap from revision %d at %s to %s",
+			name, l.End.Revision, end, contents.FormatTime(l.AfterGap.First))
 		return nil
 	case lost != nil:
 		h.Latest = false
-		h.lacks("the changes of %s after revision %d at %s were uploaded, but are missing", name, l.End.Revision, end)
+		h.noteMissing("the changes of %s after revision %d at %s were uploaded, but are missing",
+			name, l.End.Revision, end)
 		return nil
 	}
 	if err := a.Reader.UnreadableSince(complete.UnixMilli()); err != nil {
 		return fmt.Errorf("%w; --until %s lists the changes before that", err, end)
 	}
 	if err := checkReachesDeletion(ctx, a, l.history.ID(), last); errors.Is(err, contents.ErrNoMoment) {
-		h.lacks("the backup of %s ends at revision %d at %s, and lacks uploads from before its deletion",
+		h.noteMissing("the backup of %s ends at revision %d at %s, and uploads from before its deletion are missing",
 			name, last.Revision, end)
 	} else if err != nil {
 		return err
 	}
 	absence, err := absenceAtEnd(ctx, a, l.Base.Group)
 	if absence != nil {
-		h.lacks("%s was deleted or replaced after %s, while the backup was stopped or at another location", name, end)
+		h.noteMissing("%s was deleted or replaced after %s, while the backup was stopped or at another location",
+			name, end)
 	}
 	return err
 }
 
-// lacks sets h.Missing, unless an earlier stretch is missing too.
-func (h *KeyHistory) lacks(format string, args ...any) {
+// noteMissing sets h.Missing, unless an earlier stretch is missing too.
+func (h *KeyHistory) noteMissing(format string, args ...any) {
 	if h.Missing == nil {
 		h.Missing = fmt.Errorf(format, args...)
 	}
@@ -279,7 +282,8 @@ func legsOf(ctx context.Context, a *contents.Account, histories []*contents.Hist
 }
 
 // isLeftOver reports whether l is only a base that was taken after its keyspace had lost the name,
-// as when the backup moves. The backup has nothing of the name from that base until the next chain.
+// as when the backup moves. The backup contains nothing of the name from that base until the next
+// chain.
 func isLeftOver(ctx context.Context, a *contents.Account, l leg) (bool, error) {
 	if len(l.Changes) > 0 || !a.HasTenures() {
 		return false, nil
@@ -303,7 +307,8 @@ func (s *keySearch) chooseLegs(ctx context.Context, histories []*contents.Histor
 		return func(l leg) bool { return !at.IsZero() && l.Base.Last > at.UnixMilli() }
 	}
 
-	// The legs from first up to end are those of the name at q.Since, and those that begin in time.
+	// The legs from first up to end are the one that owned the name at q.Since, and the ones that
+	// begin by q.Until.
 	first := max(indexOrEnd(all, beginsAfter(q.Since))-1, 0)
 	end := indexOrEnd(all, beginsAfter(q.Until))
 	legs := all[min(first, end):end]
@@ -311,7 +316,7 @@ func (s *keySearch) chooseLegs(ctx context.Context, histories []*contents.Histor
 		legs = legs[1:] // The earlier tenant had gone by then.
 	}
 	if len(legs) == 0 {
-		return nil, fmt.Errorf("%w: it has %s", contents.ErrNoMoment, contents.DescribeSpans(histories))
+		return nil, fmt.Errorf("%w: it contains %s", contents.ErrNoMoment, contents.DescribeSpans(histories))
 	}
 
 	for i, l := range slices.Backward(legs) {
@@ -327,7 +332,11 @@ func (s *keySearch) chooseLegs(ctx context.Context, histories []*contents.Histor
 	}
 
 	// A wrong clock may hide that a later keyspace had the name at one of the two times.
-	if err := cmp.Or(checkSuccessors(histories, legs[0].Chain, q.Since), checkSuccessors(histories, legs[len(legs)-1].Chain, q.Until)); err != nil {
+	err = cmp.Or(
+		checkSuccessors(histories, legs[0].Chain, q.Since),
+		checkSuccessors(histories, legs[len(legs)-1].Chain, q.Until),
+	)
+	if err != nil {
 		return nil, err
 	}
 	if q.Only == 0 && beginsAfter(q.Since)(legs[0]) {
@@ -344,8 +353,8 @@ func indexOrEnd(legs []leg, matches func(leg) bool) int {
 	return len(legs)
 }
 
-// checkNoneRemoved is called if the backup has no state as early as q.Since. It fails if a saved
-// catalog shows that another keyspace than that of first had the name then, and has been purged.
+// checkNoneRemoved is called if the backup contains no state as early as q.Since. It fails if a
+// saved catalog shows that another keyspace than first's owned the name then, and was purged.
 func checkNoneRemoved(ctx context.Context, a *contents.Account, q KeyQuery, first leg) error {
 	earlier := a.Catalogs[:contents.CountSavedBy(a.Catalogs, q.Since)]
 	if len(earlier) == 0 {

@@ -26,8 +26,8 @@ type keyReplay struct {
 	out      *KeyHistory
 
 	state *State
-	// isListing says that the replay has reached query.Since. revision is the last whose events
-	// are listed or skipped.
+	// isListing says that the replay reached query.Since. revision is the last whose events are
+	// listed or skipped.
 	isListing bool
 	revision  int64
 	// takesNoWrites and precedesRecovery describe the last state, as the methods of State do.
@@ -37,10 +37,11 @@ type keyReplay struct {
 }
 
 // run replays l. If l begins after query.Since, it first lists the marker, and the keys of l's
-// base. stopped reports that l goes on after query.Until.
+// base. stopped reports that l continues after query.Until.
 func (x *keyReplay) run(ctx context.Context, l leg, marker Entry) (stopped bool, err error) {
 	c, laterBases := l.shortenedTo(x.query.Since, x.isListing)
-	if _, err := x.replayer.checkSpace(ctx, l.stagesFrom(c.Base, x.query.Until), contents.Moment{Time: x.query.Until}); err != nil {
+	stages := l.stagesFrom(c.Base, x.query.Until)
+	if _, err := x.replayer.checkSpace(ctx, stages, contents.Moment{Time: x.query.Until}); err != nil {
 		return false, err
 	}
 	x.state, err = x.replayer.loadBase(ctx, c.Base)
@@ -71,7 +72,8 @@ func (x *keyReplay) run(ctx context.Context, l leg, marker Entry) (stopped bool,
 		if next.Time == x.query.Until.UnixMilli() && x.out.beforeUntil == 0 {
 			x.out.beforeUntil = x.revision
 		}
-		// Go on from each base, so that the temporary store does not grow with the whole history.
+		// Continue from each base, so that the temporary store does not grow with the whole
+		// history.
 		if n := countBefore(laterBases, next); n > 0 {
 			base := laterBases[n-1]
 			laterBases = laterBases[n:]
@@ -137,7 +139,7 @@ func (x *keyReplay) prepareFor(next records.Change) error {
 		return err
 	}
 	lastMayJump := len(s.batch) > 0 && linkwire.MayBump(s.batch[len(s.batch)-1].Data)
-	// An empty batch has just been applied, because it was full.
+	// An empty batch was just applied, because it was full.
 	if next.Time != s.Time.UnixMilli() || lastMayJump || len(s.batch) == 0 || linkwire.MayBump(next.Data) {
 		return x.listEvents()
 	}
@@ -165,7 +167,7 @@ func (x *keyReplay) listEvents() error {
 		}
 		if slice.Compacted != 0 {
 			x.revision = s.Revision
-			x.out.lacks("%s was recovered or promoted at %s, which may have lost writes",
+			x.out.noteMissing("%s was recovered or promoted at %s, which may have lost writes",
 				x.query.Name, contents.FormatTime(s.Time.UnixMilli()))
 			return x.listMarker(Entry{Kind: EntryRecovery})
 		}
@@ -183,7 +185,7 @@ func (x *keyReplay) listEvents() error {
 	return nil
 }
 
-// wants selects the events of the query. It also notes a longer key that has changed.
+// wants selects the events of the query. It also notes a longer key that changed.
 func (x *keyReplay) wants(key []byte, _ bool) (event, prev bool) {
 	if keys := x.query.Keys; x.seeksLongerKey() && len(key) > len(keys.Key) && bytes.HasPrefix(key, keys.Key) {
 		x.out.Longer = bytes.Clone(key)
@@ -193,7 +195,7 @@ func (x *keyReplay) wants(key []byte, _ bool) (event, prev bool) {
 
 func (x *keyReplay) seeksLongerKey() bool { return len(x.query.Keys.End) == 0 && x.out.Longer == nil }
 
-// lookAtKeys notes whether the present state has a selected key, and a longer one.
+// lookAtKeys notes whether the present state contains a selected key, and a longer one.
 func (x *keyReplay) lookAtKeys() error {
 	keys := x.query.Keys
 	selected, err := x.state.firstKey(keys)
@@ -259,15 +261,17 @@ func (x *keyReplay) listMarker(marker Entry) error {
 }
 
 // checkBounds fails if a wrong clock leaves it in doubt which commands of c lie between the two
-// times of the query. times has recorded the replay.
+// times of the query. times recorded the replay.
 func (x *keyReplay) checkBounds(ctx context.Context, c contents.Chain, times *contents.TimeOrder) error {
 	if err := x.replayer.readAhead(ctx, c, x.state.Index, times); err != nil {
 		return err
 	}
 	for _, at := range []time.Time{x.query.Since, x.query.Until} {
 		if f, found := times.FallAt(at); found && !at.IsZero() {
-			return fmt.Errorf("%w: keyspace %s has no known state at %s: %v; give --since a time before %s, and --until none or one after %s",
-				ErrClock, c.Base.Name, contents.FormatTime(at.UnixMilli()), f, contents.FormatTime(f.DoubtFrom), contents.FormatTime(f.DoubtUntil))
+			return fmt.Errorf("%w: keyspace %s has no known state at %s: %v; "+
+				"give --since a time before %s, and --until none or one after %s",
+				ErrClock, c.Base.Name, contents.FormatTime(at.UnixMilli()), f,
+				contents.FormatTime(f.DoubtFrom), contents.FormatTime(f.DoubtUntil))
 		}
 	}
 	return nil

@@ -12,8 +12,8 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// lostSuccessor returns the group that has a name in the saved catalog, if the backup has no base
-// of it, and no later owner has one either. Otherwise it returns 0. histories are those of the
+// lostSuccessor returns the group that owns a name in the saved catalog, if the backup contains no
+// base of it, and no later owner has one either. Otherwise it returns 0. histories belong to the
 // name.
 func (r *keyspaceRestore) lostSuccessor(histories []*contents.History) (successor wire.GroupID, _ error) {
 	a := r.account
@@ -36,8 +36,8 @@ func (r *keyspaceRestore) lostSuccessor(histories []*contents.History) (successo
 	return successor, nil
 }
 
-// checkNoLaterOwner fails if a restore to m has chosen a keyspace that had lost its name by then,
-// and a later one had got it, of which this timeline of the backup has nothing for m. revision is
+// checkNoLaterOwner fails if a restore to m chose a keyspace that had lost its name by then, and a
+// later one had got it, of which this timeline of the backup contains nothing for m. revision is
 // the last one of source.
 func (r *keyspaceRestore) checkNoLaterOwner(ctx context.Context, source keyspaceSource, revision int64) error {
 	a, m := r.account, r.moment
@@ -55,31 +55,37 @@ func (r *keyspaceRestore) checkNoLaterOwner(ctx context.Context, source keyspace
 		return err
 	}
 	next := row.Last.Next
-	// A recovery may have lost the change that has noted the next owner.
+	// A recovery may have lost the change that noted the next owner.
 	if next == 0 && m.Time.IsZero() {
 		return r.checkNoLaterOwnerInEarlierTimeline(ctx, source.History, revision)
 	}
-	// A keyspace applies its last command just after it has lost its name.
+	// A keyspace applies its last command just after it lost its name.
 	noOtherUntil := max(row.Last.NextSince-1, source.chain.End.Last)
 	mayBeEarlier := row.Last.NextSince == 0 || m.Time.UnixMilli() <= noOtherUntil
 	if next == 0 || (!m.Time.IsZero() && mayBeEarlier) {
 		return nil
 	}
-	return fmt.Errorf("%w: group %d has had the name %s after group %d, and this backup lacks it for that time; "+
+	return fmt.Errorf("%w: group %d took the name %s after group %d, "+
+		"and this backup does not contain it for that time; "+
 		"look at the other timelines and locations of the backup, or take group %[4]d with --group %[4]d --as NEW",
 		contents.ErrNoMoment, next, id.Name, id.Group)
 }
 
-// checkNoLaterOwnerInEarlierTimeline fails if history is that of a deleted keyspace which has
-// waited for the backup into this timeline, and an earlier timeline seems to have a later owner of
-// its name. The deletion of that owner may have ended first, and then this timeline has nothing of
+// checkNoLaterOwnerInEarlierTimeline fails if history belongs to a deleted keyspace which waited
+// for the backup into this timeline, and an earlier timeline seems to have a later owner of its
+// name. The deletion of that owner may have ended first, and then this timeline contains nothing of
 // it.
-func (r *keyspaceRestore) checkNoLaterOwnerInEarlierTimeline(ctx context.Context, history *contents.History, revision int64) error {
+func (r *keyspaceRestore) checkNoLaterOwnerInEarlierTimeline(
+	ctx context.Context,
+	history *contents.History,
+	revision int64,
+) error {
 	a := r.account
 	// The base of a waiting deletion ends at that deletion (baseOf), and so before its timeline
 	// began.
 	bases := history.OfKind(records.KindBase)
-	if len(bases) == 0 || bases[0].Last >= a.Reader.Found.Began || contents.OwnershipOf(a.Newest.View, history.ID()) != contents.FormerOwner {
+	isFormerOwner := contents.OwnershipOf(a.Newest.View, history.ID()) == contents.FormerOwner
+	if len(bases) == 0 || bases[0].Last >= a.Reader.Found.Began || !isFormerOwner {
 		return nil
 	}
 	// The catalog rounds the time of a deletion up to a second.
@@ -97,15 +103,17 @@ func (r *keyspaceRestore) checkNoLaterOwnerInEarlierTimeline(ctx context.Context
 			return fmt.Errorf("timeline %s may have a later keyspace %s: %w; %s", timeline, id.Name, err, orTakeThisOne)
 		}
 		if found && last.Group != id.Group && last.Time.After(deletedAfter) {
-			return fmt.Errorf("%w: by the clocks, the last keyspace %s is group %d, which ends in an earlier timeline at %s; "+
+			return fmt.Errorf("%w: by the clocks, the last keyspace %s is group %d, "+
+				"which ends in an earlier timeline at %s; "+
 				"--life %s gives it, and %s",
-				contents.ErrNoMoment, id.Name, last.Group, contents.FormatTime(last.Time.UnixMilli()), last.Timeline, orTakeThisOne)
+				contents.ErrNoMoment, id.Name, last.Group, contents.FormatTime(last.Time.UnixMilli()),
+				last.Timeline, orTakeThisOne)
 		}
 	}
 	return nil
 }
 
-// resumedError says that a restore has reached the end of a history whose group has gone on.
+// resumedError says that a restore reached the end of a history whose group continued.
 type resumedError struct {
 	group wire.GroupID
 	as    string
@@ -118,7 +126,7 @@ func (e *resumedError) Error() string {
 
 func (e *resumedError) Unwrap() error { return contents.ErrNoMoment }
 
-// checkNotResumed fails if m lies after the end of c, and its group has gone on under another name.
+// checkNotResumed fails if m lies after the end of c, and its group continued under another name.
 func (r *keyspaceRestore) checkNotResumed(c contents.Chain) error {
 	a, m := r.account, r.moment
 	later := a.LaterName(records.HistoryID{Name: c.Base.Name, Group: c.Base.Group})

@@ -12,13 +12,12 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// A key that a change has deleted may have been created and deleted again since. The live keyspace
+// A key that a change deleted may have been created and deleted again since. The live keyspace
 // keeps no trace of that after a compaction, so this file looks for such writes in the backup.
 
-// FindLaterWrites sets WrittenLater in the deletions of set. It goes on with the replay of set to
-// the end of the backup, which it lists anew, so the caller can wait for uploads first. If the
-// backup lacks some of that stretch, it sets set.Doubt. It may be called once. It is exported for
-// flotilla's own packages.
+// FindLaterWrites sets WrittenLater in the deletions of set. It continues the replay of set to the
+// end of the backup, which it lists anew, so the caller can wait for uploads first. If some of that
+// stretch is missing, it sets set.Doubt. It may be called once.
 func FindLaterWrites(ctx context.Context, r *Replayer, set *ChangeSet) error {
 	if set.Deletions == 0 {
 		return nil
@@ -65,7 +64,7 @@ func (s *laterWriteSearch) run(ctx context.Context) error {
 
 	for i, l := range legs[first:] {
 		if !slices.Contains(q.Groups, l.Base.Group) {
-			return fmt.Errorf("%w: group %d of another tenant has had the name since", contents.ErrNoMoment, l.Base.Group)
+			return fmt.Errorf("%w: group %d of another tenant took the name later", contents.ErrNoMoment, l.Base.Group)
 		}
 		if i > 0 {
 			if err := s.enterRestored(ctx, l); err != nil {
@@ -84,11 +83,13 @@ func (s *laterWriteSearch) run(ctx context.Context) error {
 		case set.state.TakesNoWrites() || slices.Contains(q.TakenOver, l.Base.Group):
 			return fmt.Errorf("%w: another site has taken the writes of %s since", contents.ErrNoMoment, q.Name)
 		case lost != nil:
-			return fmt.Errorf("%w: the objects after %s were uploaded, but are missing", contents.ErrNoMoment, contents.FormatTime(l.End.Last))
+			return fmt.Errorf("%w: the objects after %s were uploaded, but are missing",
+				contents.ErrNoMoment, contents.FormatTime(l.End.Last))
 		case first+i == len(legs)-1:
 			return a.Reader.UnreadableSince(complete.UnixMilli())
 		}
-		if err := checkReachesDeletion(ctx, a, l.history.ID(), set.state.Machine.Summary()); errors.Is(err, contents.ErrNoMoment) {
+		last := set.state.Machine.Summary()
+		if err := checkReachesDeletion(ctx, a, l.history.ID(), last); errors.Is(err, contents.ErrNoMoment) {
 			return fmt.Errorf("%w: the last uploads of the replaced %s are missing", contents.ErrNoMoment, q.Name)
 		} else if err != nil {
 			return err
@@ -98,15 +99,16 @@ func (s *laterWriteSearch) run(ctx context.Context) error {
 			return err
 		}
 		if absence != nil {
-			return fmt.Errorf("%w: %s was replaced while the backup was stopped or at another location", contents.ErrNoMoment, q.Name)
+			return fmt.Errorf("%w: %s was replaced while the backup was stopped or at another location",
+				contents.ErrNoMoment, q.Name)
 		}
 	}
 	return nil
 }
 
-// enterRestored moves set.state to the first base of l, a keyspace that a restore has made. The
-// writes between the restore and that base are only in the base's history. The restore has
-// compacted at a revision that wrote nothing, so a compaction at any other has removed some.
+// enterRestored moves set.state to the first base of l, a keyspace that a restore made. The writes
+// between the restore and that base are only in the base's history. The restore compacted at a
+// revision that wrote nothing, so a compaction at any other removed some.
 func (s *laterWriteSearch) enterRestored(ctx context.Context, l leg) (err error) {
 	set := s.set
 	if err := set.closeState(); err != nil {
@@ -122,7 +124,7 @@ func (s *laterWriteSearch) enterRestored(ctx context.Context, l leg) (err error)
 	}
 	unwritten, err := set.state.Machine.FirstUnwritten(compacted, compacted)
 	if err == nil && unwritten == 0 {
-		err = fmt.Errorf("%w: %s was restored, and compacted before its backup went on at %s",
+		err = fmt.Errorf("%w: %s was restored, and compacted before its backup continued at %s",
 			contents.ErrNoMoment, l.Base.Name, contents.FormatTime(l.Base.Last))
 	}
 	return err
@@ -137,12 +139,13 @@ func (s *laterWriteSearch) searchLeg(ctx context.Context, l leg) error {
 		stages = stages[1:]
 	}
 
-	// replayed is the stored size of the changes that set.state has taken here.
+	// replayed is the stored size of the changes that set.state took here.
 	var replayed int64
 	for _, stage := range stages {
 		// The temporary store grows with each change, and loading a base takes time. Doing so only
-		// when the changes outweigh the base keeps both within about twice their minimum.
-		// A state before the base, with the same revision, lacks commands that the stage lacks too.
+		// when the changes outweigh the base keeps both within about twice their minimum. A state
+		// can be before the base and yet have its revision. The stage does not contain the commands
+		// in between, so such a state must be replaced too.
 		if set.state == nil || set.state.Index < stage.Base.To || replayed > stage.Base.Size() {
 			if err := s.restartFrom(ctx, stage.Base); err != nil {
 				return err
@@ -150,7 +153,8 @@ func (s *laterWriteSearch) searchLeg(ctx context.Context, l leg) error {
 			replayed = 0
 		}
 		rest := contents.PiecesAfter(stage.Changes, set.state.Index)
-		if err := s.replayer.advance(ctx, set.state, rest, func(records.Change) (bool, error) { return true, nil }); err != nil {
+		wantsAll := func(records.Change) (bool, error) { return true, nil }
+		if err := s.replayer.advance(ctx, set.state, rest, wantsAll); err != nil {
 			return err
 		}
 		replayed += contents.StoredBytes(rest)
@@ -158,7 +162,7 @@ func (s *laterWriteSearch) searchLeg(ctx context.Context, l leg) error {
 	return s.markLaterWrites(ctx)
 }
 
-// restartFrom replaces set.state by a base, after it has noted the writes that the state shows.
+// restartFrom replaces set.state by a base, after it noted the writes that the state shows.
 func (s *laterWriteSearch) restartFrom(ctx context.Context, base contents.Piece) (err error) {
 	set := s.set
 	if set.state != nil {

@@ -19,7 +19,7 @@ func NewLister(reader *contents.Reader) *Lister { return &Lister{reader} }
 // List returns the spans of history that can be restored for the keyspace name, or for all
 // keyspaces if name is empty. They are sorted by name and then by age. List needs no private key.
 func (l *Lister) List(ctx context.Context, name string) (spans []contents.Span, _ error) {
-	// Visit the histories one by one, because those of all keyspaces may not fit in memory.
+	// Visit the histories one by one, because all of them together may not fit in memory.
 	a, err := l.reader.ReadAccount(ctx, contents.Question{Need: contents.WholeHistory})
 	if err != nil {
 		return nil, err
@@ -45,8 +45,8 @@ func (l *Lister) List(ctx context.Context, name string) (spans []contents.Span, 
 	return spans, err
 }
 
-// Groups returns the ids of the groups that the backup has data of under the keyspace name, oldest
-// first. A name has several if it was created again or restored. Groups needs no decryption key.
+// Groups returns the ids of the groups whose data the backup stores under the keyspace name, oldest
+// first. It needs no private key.
 func (l *Lister) Groups(ctx context.Context, name string) (ids []wire.GroupID, _ error) {
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return nil, err
@@ -61,8 +61,7 @@ func (l *Lister) Groups(ctx context.Context, name string) (ids []wire.GroupID, _
 	return ids, nil
 }
 
-// Deleted returns those of the groups ids that are marked as deleted in the newest catalog that can
-// be read from the backup.
+// Deleted returns the groups among ids that the newest readable catalog marks as deleted.
 func (l *Lister) Deleted(ctx context.Context, ids []wire.GroupID) ([]wire.GroupID, error) {
 	// If the newest catalog is unreadable, an older one will do, because a deletion is permanent.
 	a, err := l.reader.ReadAccount(ctx, contents.Question{Need: contents.NewestState})
@@ -76,10 +75,7 @@ func (l *Lister) Deleted(ctx context.Context, ids []wire.GroupID) ([]wire.GroupI
 	}), nil
 }
 
-// OtherTimelines returns the ids of the other timelines at the same location. A timeline is one
-// history of a cluster, with a folder of its own, and a recovery may begin a new one. Other lives
-// may keep a purged keyspace's data indefinitely: a purge leaves them alone, and nothing of an
-// earlier timeline expires.
+// OtherTimelines returns the ids of the other timelines at the same location.
 func (l *Lister) OtherTimelines(ctx context.Context) (ids []string, _ error) {
 	found, err := contents.FindTimelines(ctx, l.reader.Bucket)
 	for id := range found {
@@ -92,7 +88,7 @@ func (l *Lister) OtherTimelines(ctx context.Context) (ids []string, _ error) {
 }
 
 // NewestCatalog returns the last catalog that was saved. If that catalog is damaged or lost, it
-// fails and does not fall back to an older one, which may lack revocations of certificates.
+// fails and does not fall back to an older one, which may miss revocations of certificates.
 func (l *Lister) NewestCatalog(ctx context.Context) (*catalog.View, error) {
 	a, err := l.reader.ReadAccount(ctx, contents.Question{Need: contents.NewestState})
 	if err != nil {

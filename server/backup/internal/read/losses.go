@@ -11,8 +11,8 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// losses returns, by name, the faults of keyspaces that no replay shows, because the objects that
-// are left look like an intact backup. A restore meets each of them in the same account.
+// losses returns, by name, the faults that no replay shows, because the remaining objects look like
+// an intact backup. A restore finds each of them in the same account.
 func (x *Verification) losses(ctx context.Context, a *contents.Account) (map[string][]Verdict, error) {
 	found := map[string][]Verdict{}
 	add := func(id records.HistoryID, revision int64, err error) {
@@ -35,7 +35,8 @@ func (x *Verification) losses(ctx context.Context, a *contents.Account) (map[str
 			continue
 		}
 		c, _ := history.NewestChain()
-		if a.Vanished[id] && contents.OwnershipOf(a.Newest.View, id) != contents.PresentOwner {
+		ownership := contents.OwnershipOf(a.Newest.View, id)
+		if a.Vanished[id] && ownership != contents.PresentOwner {
 			add(id, 0, fmt.Errorf("%w: the objects of keyspace %s were uploaded, but are missing",
 				contents.ErrNoMoment, id.Name))
 		} else if err := a.LostEnd(history); err != nil {
@@ -44,14 +45,14 @@ func (x *Verification) losses(ctx context.Context, a *contents.Account) (map[str
 			add(id, c.End.Revision, err)
 		} else if inventoryEnds != nil && isHidden(a, history, inventoryEnds[id]) {
 			add(id, c.End.Revision, hiddenError(contents.SubjectOf(history.Pieces[0].Extent)))
-		} else if contents.OwnershipOf(a.Newest.View, id) == contents.LaterOwner && len(history.OfKind(records.KindEnded)) == 0 {
+		} else if ownership == contents.LaterOwner && len(history.OfKind(records.KindEnded)) == 0 {
 			add(id, c.End.Revision, fmt.Errorf("%w: no saved catalog has keyspace %s as group %d, "+
-				"so a restore lacks its trust and settings", contents.ErrNoMoment, id.Name, id.Group))
+				"so its trust and settings cannot be restored", contents.ErrNoMoment, id.Name, id.Group))
 		}
 	}
 
 	for _, id := range baselessKeyspaces(a) {
-		// As in historiesToVerify, a kept keyspace is part of the latest state only if it runs.
+		// As in HistoriesToVerify, a kept keyspace is part of the latest state only if it runs.
 		isKept := contents.OwnershipOf(a.Newest.View, id) == contents.FormerOwner
 		if x.Latest && x.Name == "" && isKept && !x.isRunning(a, id) {
 			continue
@@ -66,7 +67,7 @@ func (x *Verification) losses(ctx context.Context, a *contents.Account) (map[str
 // settings of deleted keyspaces. It also notes the revisions of those deletions. Any other error
 // ends the verification.
 func (x *Verification) lostPolicies(ctx context.Context, a *contents.Account) (results []Verdict, _ error) {
-	// note turns an unusable catalog into a verdict on the catalog p, which has led to it.
+	// note turns an unusable catalog into a verdict on the catalog p, which led to it.
 	note := func(p contents.Piece, err error) error {
 		if !contents.IsPieceError(err) {
 			return err
@@ -83,12 +84,12 @@ func (x *Verification) lostPolicies(ctx context.Context, a *contents.Account) (r
 	x.noteDeletions(a.Newest.View)
 	if x.Name != "" {
 		for _, history := range x.HistoriesToVerify(a, x.Name) {
-			// Another verdict tells of a keyspace that no catalog has.
+			// Another verdict tells of a keyspace that no catalog contains.
 			_, _, err := policyFinder{a}.lastPolicy(ctx, history.ID())
 			if !errors.Is(err, contents.ErrNoMoment) && note(contents.LastPiece(a.Catalogs), err) != nil {
 				return nil, err
 			}
-			// lastPolicy has just read this row, and has reported a fault on the way.
+			// lastPolicy just read this row, and reported a fault on the way.
 			if row, err := a.LastRow(ctx, history.ID()); err == nil {
 				x.noteDeletion(&row.Group)
 			}
@@ -99,7 +100,7 @@ func (x *Verification) lostPolicies(ctx context.Context, a *contents.Account) (r
 	// Reading the catalogs around each deletion costs less than a search for each keyspace.
 	for i := 1; i < len(a.Catalogs) && !x.Latest; i++ {
 		before, after := a.Catalogs[i-1], a.Catalogs[i]
-		// The deletionMark in a key may be one catalog late.
+		// The DeletionMark in a key may be one catalog late.
 		if before.Revision == a.Catalogs[min(i+1, len(a.Catalogs)-1)].Revision {
 			continue
 		}
@@ -163,7 +164,7 @@ func inventoryEnds(ctx context.Context, a *contents.Account) (map[records.Histor
 }
 
 // isHidden reports whether a restore would miss the last objects of a listed history, because the
-// inventory has it only up to end. It would not if a watermark or the saved catalog shows more.
+// inventory lists it only up to end. It would not if a watermark or the saved catalog shows more.
 func isHidden(a *contents.Account, history *contents.History, end contents.ListedEnd) bool {
 	id := history.ID()
 	if end.IsZero() {
@@ -175,7 +176,9 @@ func isHidden(a *contents.Account, history *contents.History, end contents.Liste
 // hiddenError says that the inventory hides the last objects of subject. In a copy the seal is
 // broken, so a restore lists the folders there.
 func hiddenError(subject string) error {
-	return fmt.Errorf("%w: the inventory lacks the last objects of %s, so a restore would give an older state; "+
-		"have the cluster audit the backup by repeating 'flotilla backup configure', or restore from a copy of the backup",
+	return fmt.Errorf("%w: the inventory does not list the last objects of %s, "+
+		"so a restore would give an older state; "+
+		"have the cluster audit the backup by repeating 'flotilla backup configure', "+
+		"or restore from a copy of the backup",
 		contents.ErrNoMoment, subject)
 }

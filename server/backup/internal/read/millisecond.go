@@ -19,7 +19,7 @@ type MillisecondError struct {
 	Name string
 	At   time.Time
 	// Before and After are the revisions at the beginning and at the end of the millisecond. Before
-	// is 0 if the backup has nothing earlier.
+	// is 0 if the backup contains nothing earlier.
 	Before, After int64
 }
 
@@ -52,7 +52,13 @@ func (s *State) noteMillisecond() error {
 
 // checkMillisecond sets s.inexact if at must be exact, and is not. s is the result of replaying c
 // up to that time.
-func (r *Replayer) checkMillisecond(ctx context.Context, history *contents.History, c contents.Chain, s *State, at time.Time) error {
+func (r *Replayer) checkMillisecond(
+	ctx context.Context,
+	history *contents.History,
+	c contents.Chain,
+	s *State,
+	at time.Time,
+) error {
 	if !r.mustBeExact(at) {
 		return nil
 	}

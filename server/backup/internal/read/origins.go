@@ -14,11 +14,9 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// Origins says whose data each keyspace in the backup has. A keyspace that no readable catalog has
-// gets only its group and its names. Recorded is false if the newest catalog is known to be below
-// upgrade level 10. The keyspaces from below that level are marked as untraced.
-//
-// It is exported for flotilla's own packages.
+// Origins says whose data each keyspace in the backup contains. A keyspace that no readable catalog
+// contains gets only its group and its names. Recorded is false if the newest catalog is known to
+// be below upgrade level 10. The keyspaces from below that level are marked as untraced.
 func (l *Lister) Origins(ctx context.Context) (ops.Origins, error) {
 	a, err := l.reader.ReadAccount(ctx, contents.Question{Names: contents.EveryName, Need: contents.WholeHistory})
 	if err != nil {
@@ -32,8 +30,8 @@ func (l *Lister) Origins(ctx context.Context) (ops.Origins, error) {
 	if a.Newest.View != nil {
 		all.Followers, all.RecordsFollowers = a.Newest.Followers(), a.Newest.Level() >= level.Version11
 	}
-	// The catalog that has one deleted keyspace often has many. Noting all of them saves a search
-	// for each.
+	// The catalog that contains one deleted keyspace often contains many. Noting all of them saves
+	// a search for each.
 	known := map[wire.GroupID]ops.Origin{}
 	note := func(c contents.SavedCatalog) {
 		for g := range c.Live() {
@@ -73,7 +71,7 @@ func (l *Lister) Origins(ctx context.Context) (ops.Origins, error) {
 }
 
 // firstTracedGroup returns the first id that was free in the last catalog below upgrade level 10,
-// or 0 if the backup has no such catalog that can be read.
+// or 0 if the backup contains no such catalog that can be read.
 func firstTracedGroup(ctx context.Context, a *contents.Account) (wire.GroupID, error) {
 	if a.Newest.View == nil {
 		return 0, nil
@@ -89,10 +87,11 @@ func firstTracedGroup(ctx context.Context, a *contents.Account) (wire.GroupID, e
 	return last.NextGroupID(), nil
 }
 
-// PastKeyspace is a keyspace that a saved catalog has. It is exported for flotilla's own packages.
+// PastKeyspace is a keyspace that a saved catalog contains. It is exported for flotilla's own
+// packages.
 type PastKeyspace struct {
 	ops.Origin
-	// GoneBy is the time of a later catalog that no longer has it, or zero if there is none.
+	// GoneBy is the time of a later catalog that no longer contains it, or zero if there is none.
 	GoneBy time.Time
 	// HasUnknownFollowers says that it was last saved below upgrade level 11, where a cluster
 	// records no followers.
@@ -100,8 +99,8 @@ type PastKeyspace struct {
 }
 
 // PastKeyspaces returns the last row of each keyspace in the saved catalogs that can be read, also
-// of those whose data has left the backup. They are sorted by group. It reads a catalog for each
-// deletion. It is exported for flotilla's own packages.
+// of those whose data left the backup. They are sorted by group. It reads a catalog for each
+// deletion.
 func (l *Lister) PastKeyspaces(ctx context.Context) (all []PastKeyspace, _ error) {
 	a, err := l.reader.ReadAccount(ctx, contents.Question{Need: contents.WholeHistory})
 	if err != nil || a.Newest.View == nil {

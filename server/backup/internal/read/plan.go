@@ -17,22 +17,17 @@ import (
 )
 
 // Plan says from which stored pieces each group is rebuilt when the whole cluster is restored to a
-// moment. The zero moment stands for the latest state. Saved hands out its groups one by one.
+// moment. The zero moment stands for the latest state. ClusterRestore.Saved hands out its groups
+// one by one.
 //
-// A piece is one stored part of a group's history, and its First and Last are the times that it
-// covers. A keyspace is stored as bases (its whole state at one log index) and changes (the
-// commands after that). A base with the changes that follow it without a gap is a chain. All pieces
-// of one group under one name are a history. The groups that are not keyspaces, including the
-// catalog, are stored as snapshots. In the catalog, those groups have an empty Name.
-//
-// newPlan makes a plan in three steps:
+// NewPlan makes a plan in three steps:
 //  1. It finds the saved catalog of the moment, which says which groups existed.
 //  2. It finds a chain for each keyspace, and a snapshot for each other group. It skips keyspaces
 //     with a temporary name. The restore of a single keyspace gives such
 //     names to the new group before the swap, and to the old group after it.
 //  3. It adds remarks on what may be missing.
 //
-// A group of the catalog that is in neither keyspaces nor snapshots is left out, and counts as
+// A group of the catalog that is in neither Keyspaces nor Snapshots is left out, and counts as
 // deleted.
 type Plan struct {
 	Account  *contents.Account
@@ -42,19 +37,19 @@ type Plan struct {
 	Catalog   contents.SavedCatalog // the catalog at the moment; SavedAt is when it was stored
 	Keyspaces map[wire.GroupID]*keyspaceSource
 	Snapshots map[wire.GroupID]contents.Piece
-	// Held has the content of some of those snapshots, and heldBytes is its size.
+	// Held holds the content of some of those snapshots, and heldBytes is its size.
 	Held      map[contents.PieceID]contents.OpenedPiece
 	heldBytes int
-	// laterKeyspaces are the histories of keyspaces that have got their names after the catalog was
-	// saved. adopted has those of them that the plan includes.
+	// laterKeyspaces are the histories of keyspaces that got their names after the catalog was
+	// saved. adopted lists the ones that the plan includes.
 	laterKeyspaces []*contents.History
 	adopted        []records.HistoryID
 	Remarks        []remark
 }
 
-// remark is a sentence that tells the operator what the restore lacks. It is about one group, or
-// about wholeCluster. A remark with a fault marks the restore as incomplete, and one without is
-// only a warning.
+// remark is a sentence that tells the operator what is missing from the restore. It is about one
+// group, or about wholeCluster. A remark with a fault marks the restore as incomplete, and one
+// without is only a warning.
 type remark struct {
 	group wire.GroupID
 	text  string
@@ -74,7 +69,13 @@ func (p *Plan) addFault(id wire.GroupID, err error) {
 
 // AboutCluster is the question of a restore of the whole cluster to a time, which may be zero.
 func AboutCluster(at time.Time) contents.Question {
-	return contents.Question{Names: contents.EveryName, AllGroups: true, Moment: contents.Moment{Time: at}, Need: contents.NewestState, Waits: true}
+	return contents.Question{
+		Names:     contents.EveryName,
+		AllGroups: true,
+		Moment:    contents.Moment{Time: at},
+		Need:      contents.NewestState,
+		Waits:     true,
+	}
 }
 
 // NewPlan finds the catalog of the account's moment, and the pieces of each group in that catalog.
@@ -96,8 +97,8 @@ func NewPlan(ctx context.Context, a *contents.Account, replayer *Replayer) (*Pla
 		p.addWarning(wholeCluster, "%s", warning)
 	}
 
-	// Leave out the keyspaces whose folder is "mixed": it has pieces from two diverging histories
-	// of the cluster. mixed has an error for each such name.
+	// Leave out the keyspaces whose folder is "mixed": it contains pieces from two diverging
+	// histories of the cluster. mixed holds an error for each such name.
 	histories, mixed := a.Reader.DropMixedNames(ctx, a.Histories, p.moment)
 	for _, name := range slices.Sorted(maps.Keys(mixed)) {
 		id, _ := p.Catalog.Keyspace(name)
@@ -119,8 +120,10 @@ func NewPlan(ctx context.Context, a *contents.Account, replayer *Replayer) (*Pla
 	}
 	// The moment is before the backup began if no keyspace and no catalog was saved by then.
 	at := p.moment.Time
-	if !at.IsZero() && len(p.Keyspaces) == 0 && contents.CountSavedBy(p.Account.StoredSnapshots(wire.MetadataGroup), at) == 0 {
-		return nil, fmt.Errorf("%w: it has nothing as early as %s", contents.ErrNoMoment, contents.FormatTime(at.UnixMilli()))
+	savedByThen := contents.CountSavedBy(p.Account.StoredSnapshots(wire.MetadataGroup), at)
+	if !at.IsZero() && len(p.Keyspaces) == 0 && savedByThen == 0 {
+		return nil, fmt.Errorf("%w: it has nothing as early as %s",
+			contents.ErrNoMoment, contents.FormatTime(at.UnixMilli()))
 	}
 
 	// Add remarks for chains that end too early, for packs that may hold missing writes, and for
@@ -132,9 +135,11 @@ func NewPlan(ctx context.Context, a *contents.Account, replayer *Replayer) (*Pla
 }
 
 // adviceForKept says how to restore the last state of g, a keyspace that is set aside for good. The
-// backup has it under its former name, which may be that of later keyspaces too.
+// backup stores it under its former name, which later keyspaces may use too.
 func (p *Plan) adviceForKept(ctx context.Context, g *catalog.Group) string {
-	a, err := p.Account.Reader.ReadAccount(ctx, contents.Question{Names: []string{g.FormerName}, Group: g.ID, Need: contents.NewestState})
+	r := p.Account.Reader
+	q := contents.Question{Names: []string{g.FormerName}, Group: g.ID, Need: contents.NewestState}
+	a, err := r.ReadAccount(ctx, q)
 	if err != nil {
 		return fmt.Sprintf("look for group %d in `flotilla backup list %s`", g.ID, g.FormerName)
 	}
@@ -142,8 +147,8 @@ func (p *Plan) adviceForKept(ctx context.Context, g *catalog.Group) string {
 		return "this backup does not have it"
 	}
 
-	command := textutil.Command{"flotilla", "keyspace", "restore", g.FormerName, "--from", p.Account.Reader.URL, "--life", p.Account.Reader.Timeline()}
-	command = append(command, "--group", fmt.Sprint(g.ID))
+	command := textutil.Command{"flotilla", "keyspace", "restore", g.FormerName, "--from", r.URL}
+	command = append(command, "--life", r.Timeline(), "--group", fmt.Sprint(g.ID))
 	name := stage.WithSuffix(g.FormerName, fmt.Sprint("-kept-", g.ID))
 	return fmt.Sprintf("`%s` brings it back", append(command, "--as", name))
 }
@@ -175,8 +180,10 @@ func (p *Plan) checkUnreadablePacks() {
 		if k := p.Keyspaces[g.ID]; k != nil {
 			complete, _ = p.Account.CompleteUntil(k.chain) // checkEnds reports the error.
 		}
-		if err := p.Account.Reader.UnreadableSince(complete.UnixMilli()); err != nil && (at.IsZero() || at.After(complete)) {
-			p.addFault(wholeCluster, fmt.Errorf("keyspace %s, and any other, may lack writes that were in a pack: %w",
+		err := p.Account.Reader.UnreadableSince(complete.UnixMilli())
+		if err != nil && (at.IsZero() || at.After(complete)) {
+			p.addFault(wholeCluster, fmt.Errorf("keyspace %s, and any other, "+
+				"may be missing writes that were in a pack: %w",
 				g.Name, err))
 			return
 		}
@@ -189,13 +196,13 @@ func (p *Plan) checkUnreadablePacks() {
 func (p *Plan) groupByName(histories []*contents.History) map[string][]*contents.History {
 	byName := map[string][]*contents.History{}
 	for _, history := range histories {
-		// e has the history's group and name. toPastTime says that the moment is not the latest
+		// e holds the history's group and name. toPastTime says that the moment is not the latest
 		// state.
 		e, toPastTime := history.Pieces[0].Extent, !p.moment.Time.IsZero()
 		g, _ := p.Catalog.FindGroup(e.Group)
 		// The history is used if it has the group's permanent name. For an earlier moment, it may
 		// also have the name that the group had before a restore replaced it. This excludes a
-		// history that was shipped under a temporary name.
+		// history that was uploaded under a temporary name.
 		hasPermanentName := g.Name == e.Name && contents.IsPermanentKeyspace(&g)
 		hadLostName := g.Last.Ended != 0 && p.moment.Time.UnixMilli() > g.Last.Ended
 		hasFormerName := toPastTime && g.Stage().HasLostName() && g.FormerName == e.Name && !hadLostName &&
@@ -207,17 +214,19 @@ func (p *Plan) groupByName(histories []*contents.History) map[string][]*contents
 			// The history begins after the moment, so its absence needs no warning.
 		case contents.OwnershipOf(p.Catalog.View, history.ID()) == contents.LaterOwner:
 			p.laterKeyspaces = append(p.laterKeyspaces, history)
-			p.addWarning(e.Group, "keyspace %s was created or restored after the catalog was last saved: restore it by itself into the new cluster",
+			p.addWarning(e.Group, "keyspace %s was created or restored after the catalog was last saved: "+
+				"restore it by itself into the new cluster",
 				e.Name)
 		case toPastTime && contents.IsDeleted(p.Catalog.View, e.Group) && p.mayHaveExisted(history):
-			p.addWarning(wholeCluster, "keyspace %s (group %d) was deleted before %s: if it is wanted, restore it by itself",
+			p.addWarning(wholeCluster, "keyspace %s (group %d) was deleted before %s: "+
+				"if it is wanted, restore it by itself",
 				e.Name, e.Group, contents.FormatTime(p.Catalog.SavedAt))
 		}
 	}
 	return byName
 }
 
-// isOfOwnersTenant reports whether the keyspace g may stand in for the one that has its former
+// isOfOwnersTenant reports whether the keyspace g may stand in for the one that owns its former
 // name in the catalog. The data would get that one's policy, so no date may decide this. Below
 // upgrade level 5 a restore does not pass the tenant id on, but only a restore takes a name.
 func (p *Plan) isOfOwnersTenant(g *catalog.Group) bool {
@@ -225,7 +234,7 @@ func (p *Plan) isOfOwnersTenant(g *catalog.Group) bool {
 	return !passesTenantIDsOn(p.Catalog.View) || p.Catalog.TenantOf(owner) == p.Catalog.TenantOf(g.ID)
 }
 
-// existedByMoment reports whether history has a piece from the moment or before.
+// existedByMoment reports whether history contains a piece from the moment or before.
 func (p *Plan) existedByMoment(history *contents.History) bool {
 	return p.moment.Time.IsZero() ||
 		slices.ContainsFunc(history.Pieces, func(x contents.Piece) bool {
@@ -233,9 +242,9 @@ func (p *Plan) existedByMoment(history *contents.History) bool {
 		})
 }
 
-// mayHaveExisted reports whether a keyspace that p.catalog has as deleted may still have existed at
-// the moment. That is so if the catalog was saved after the moment, and no marker of the keyspace's
-// end (records.KindEnded) shows that it was deleted by then.
+// mayHaveExisted reports whether a keyspace that p.Catalog records as deleted may still have
+// existed at the moment. That is so if the catalog was saved after the moment, and no marker of the
+// keyspace's end (records.KindEnded) shows that it was deleted by then.
 func (p *Plan) mayHaveExisted(history *contents.History) bool {
 	at := p.moment.Time.UnixMilli()
 	endedBefore := func(marker contents.Piece) bool { return marker.Last <= at }
@@ -248,6 +257,11 @@ func (p *Plan) mayHaveExisted(history *contents.History) bool {
 // have it, or if there are bases or changes, then the keyspace's state of that moment is lost,
 // which is a fault. It is also only a warning if the keyspace's backup begins after the moment.
 // That can happen because the catalog that is used may have been saved after the moment.
+//
+// Gap: the backup does not record when a keyspace was created. Its first base only bounds that
+// time, from the round before (First) to the round that captured the base (Last). For a moment
+// between the two, the keyspace may have existed and taken writes, so it is reported as lost, even
+// if it was in fact created a few seconds later.
 func (p *Plan) findKeyspace(id wire.GroupID, name string, histories []*contents.History) {
 	if len(histories) > 0 && !slices.ContainsFunc(histories, p.existedByMoment) {
 		p.addWarning(id, "keyspace %s is left out: its backup begins after that time", name)
@@ -266,7 +280,8 @@ func (p *Plan) findKeyspace(id wire.GroupID, name string, histories []*contents.
 		p.addFault(id, fmt.Errorf("keyspace %s is left out: %w", name, explainTimes(histories, p.moment, err)))
 		return
 	case c.AfterGap != nil && p.moment.Time.IsZero():
-		// The backup has later changes, but some before them are missing. Restore up to the gap.
+		// The backup contains later changes, but some before them are missing. Restore up to the
+		// gap.
 		p.addFault(id, fmt.Errorf("keyspace %s ends early: %w", name, c.GapError()))
 	}
 
@@ -274,7 +289,7 @@ func (p *Plan) findKeyspace(id wire.GroupID, name string, histories []*contents.
 	if err := checkSuccessors(histories, c, p.moment.Time); err != nil {
 		p.addFault(id, err)
 	}
-	// The chain's objects have existed, so a later listing that lacks them shows a loss.
+	// The chain's objects exist now, so a later listing without them shows a loss.
 	p.Account.Marks.Add(records.Watermark{Group: c.Base.Group, To: c.End.To})
 	p.Keyspaces[id] = new(sourceOf(p.Account, histories, c))
 }
@@ -303,7 +318,8 @@ func (p *Plan) findSnapshot(ctx context.Context, id wire.GroupID) error {
 	savedByMoment := contents.CountSavedBy(snapshots, p.moment.Time)
 	for i, s := range slices.Backward(snapshots[:max(savedByMoment, 1)]) {
 		if err := p.checkSnapshot(ctx, s); contents.IsPieceError(err) {
-			p.addFault(id, fmt.Errorf("group %d lacks its state of %s: %w", id, contents.FormatTime(s.Last), err))
+			p.addFault(id, fmt.Errorf("group %d cannot be restored to its state of %s: %w",
+				id, contents.FormatTime(s.Last), err))
 			continue
 		} else if err != nil {
 			return err
@@ -341,7 +357,7 @@ func (p *Plan) checkEnds() {
 		until, err := p.Account.CompleteUntil(c)
 		switch {
 		case !at.IsZero() && !at.After(until):
-			// The chain has every write up to the requested time.
+			// The chain contains every write up to the requested time.
 		case err != nil:
 			p.addFault(id, fmt.Errorf("keyspace %s ends early: %w", c.Base.Name, err))
 		case !at.IsZero():
@@ -354,7 +370,8 @@ func (p *Plan) checkEnds() {
 	}
 
 	if len(uncertain) > 0 {
-		p.addWarning(wholeCluster, "the backup of %s is known to be complete only up to %s: a later write may be missing",
+		p.addWarning(wholeCluster, "the backup of %s is known to be complete only up to %s: "+
+			"a later write may be missing",
 			contents.AbbreviateNames(uncertain), contents.FormatTime(earliest.UnixMilli()))
 	}
 }

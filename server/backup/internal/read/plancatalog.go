@@ -13,9 +13,9 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// findCatalog sets p.catalog to the catalog of the moment. The access rules, which
-// say which certificates and CAs ("trust") are accepted, are not rolled back with the catalog. So a
-// certificate that has been revoked since, or a CA that is no longer trusted, stays refused.
+// findCatalog sets p.Catalog to the catalog of the moment. The access rules, which say which
+// certificates and CAs ("trust") are accepted, are not rolled back with the catalog. So a
+// certificate that was revoked since, or a CA that is no longer trusted, stays refused.
 func (p *Plan) findCatalog(ctx context.Context) error {
 	if p.Account.NoCatalog != nil {
 		return p.Account.NoCatalog
@@ -42,7 +42,8 @@ func (p *Plan) findCatalog(ctx context.Context) error {
 	p.Catalog = atMoment
 
 	for _, fault := range slices.Compact(faults) {
-		p.addFault(wholeCluster, fmt.Errorf("the list of keyspaces dates from %s, because a nearer catalog cannot be used: %w",
+		p.addFault(wholeCluster, fmt.Errorf("the list of keyspaces dates from %s, "+
+			"because a nearer catalog cannot be used: %w",
 			contents.FormatTime(p.Catalog.SavedAt), fault))
 	}
 
@@ -51,8 +52,7 @@ func (p *Plan) findCatalog(ctx context.Context) error {
 		p.updateAccess(ctx, &p.Catalog.Groups[i], revokedThen)
 	}
 	fitAccessToLevel(p.Catalog.View, newest.View)
-	// The tenants that have come since the moment keep their certificates, so their names are
-	// taken.
+	// The tenants that came after the moment keep their certificates, so their names are taken.
 	for g := range newest.Live() {
 		if _, exists := p.Catalog.Keyspace(g.Name); g.Name != "" && !exists {
 			p.Catalog.ReserveNameOf(g)
@@ -61,16 +61,20 @@ func (p *Plan) findCatalog(ctx context.Context) error {
 	return nil
 }
 
-// catalogAt returns the catalog of the given time. Like lastCatalog, it also returns the errors of
+// catalogAt returns the catalog of the given time. Like LastCatalog, it also returns the errors of
 // the snapshots that it had to skip.
 //
-// That is the last snapshot before the time. But a catalog is saved some seconds after it has
-// changed, or after an outage of the bucket, so that one may lack a group that existed by then. The
-// next snapshot therefore supplies the groups if it has further ones and has lost none. The
-// settings remain those of the earlier one.
-func (p *Plan) catalogAt(ctx context.Context, snapshots []contents.Piece, at time.Time) (contents.SavedCatalog, []error, error) {
+// That is the last snapshot before the time. But a catalog is saved some seconds after it changed,
+// or after an outage of the bucket, so that one may not contain a group that existed by then. The
+// next snapshot therefore supplies the groups if it adds some and deletes none. The settings still
+// come from the earlier one.
+func (p *Plan) catalogAt(
+	ctx context.Context,
+	snapshots []contents.Piece,
+	at time.Time,
+) (contents.SavedCatalog, []error, error) {
 	// snapshots[i], if it exists, is the first one after the time. If it is missing or unusable,
-	// lastCatalog falls back to one from before the time. There is then nothing to choose between,
+	// LastCatalog falls back to one from before the time. There is then nothing to choose between,
 	// and neither is there if no snapshot precedes the time (i is 0).
 	i := contents.CountSavedBy(snapshots, at)
 	after, faults, err := p.Account.Reader.LastCatalog(ctx, snapshots[:min(i+1, len(snapshots))])
@@ -87,7 +91,8 @@ func (p *Plan) catalogAt(ctx context.Context, snapshots []contents.Piece, at tim
 		p.addWarning(wholeCluster, "the settings date from %s, because the next catalogs are no longer in the backup",
 			contents.FormatTime(before.SavedAt))
 	}
-	if contents.DeletionMark(before.View) == contents.DeletionMark(after.View) && hasFurtherGroups(after.View, before.View) {
+	noneDeleted := contents.DeletionMark(before.View) == contents.DeletionMark(after.View)
+	if noneDeleted && hasFurtherGroups(after.View, before.View) {
 		for i := range after.Groups {
 			if earlier, found := before.FindGroup(after.Groups[i].ID); found {
 				after.Groups[i].Settings = earlier.Settings
@@ -102,8 +107,8 @@ func (p *Plan) catalogAt(ctx context.Context, snapshots []contents.Piece, at tim
 	return before, faults, nil
 }
 
-// hasFurtherGroups reports whether later has a group that earlier lacks, or has under another name,
-// or routes the keys of kv otherwise.
+// hasFurtherGroups reports whether later contains a new or renamed group, or routes the keys of kv
+// differently.
 func hasFurtherGroups(later, earlier *catalog.View) bool {
 	for g := range later.Live() {
 		if was, found := earlier.FindGroup(g.ID); !found || was.Name != g.Name {
@@ -114,9 +119,9 @@ func hasFurtherGroups(later, earlier *catalog.View) bool {
 }
 
 // updateAccess brings the access rules of g, a group of the moment's catalog, up to date. A group
-// that still has its name gets its newest rules. A keyspace that was deleted or replaced since gets
-// the intersection of its rules at the moment and its tenant's last ones. If it has lost its name
-// below upgrade level 9, the rules of the keyspace that has that name now restrict it too.
+// that still keeps its name gets its newest rules. A keyspace that was deleted or replaced since
+// gets the intersection of its rules at the moment and its tenant's last ones. If it lost its name
+// below upgrade level 9, the rules of the keyspace that owns that name now restrict it too.
 // revokedThen are the revocations with which the moment's catalog was saved.
 func (p *Plan) updateAccess(ctx context.Context, g *catalog.Group, revokedThen certauth.Revocations) {
 	now, _ := p.Account.Newest.FindGroup(g.ID)
@@ -133,7 +138,7 @@ func (p *Plan) updateAccess(ctx context.Context, g *catalog.Group, revokedThen c
 	policies := policyFinder{p.Account}
 	last, isRecorded, err := policies.lastPolicy(ctx, id)
 	if err != nil {
-		p.addFault(wholeCluster, fmt.Errorf("keyspace %s has lost its trust: %w", g.Name, err))
+		p.addFault(wholeCluster, fmt.Errorf("the trust of keyspace %s cannot be restored: %w", g.Name, err))
 	}
 	g.Access = certauth.Restricted(g.Access, last.Access)
 	owner, exists := p.Account.Newest.Keyspace(g.Name)
@@ -160,8 +165,8 @@ func (p *Plan) updateAccess(ctx context.Context, g *catalog.Group, revokedThen c
 }
 
 // revokeNextTenant keeps the certificates of a name's next tenant out of the keyspace g. They can
-// be told from its own only if those were revoked after the catalog that has g, which may be much
-// older than the moment. The rules of group 0 must be up to date.
+// be told from its own only if those were revoked after the catalog that contains g, which may be
+// much older than the moment. The rules of group 0 must be up to date.
 func (p *Plan) revokeNextTenant(g *catalog.Group, revokedThen certauth.Revocations) {
 	last, found := p.Account.Newest.FindRevocation(catalog.RevokedKeyspace, g.Name)
 	then, _ := revokedThen.Find(catalog.RevokedKeyspace, g.Name)

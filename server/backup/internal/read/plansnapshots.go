@@ -14,7 +14,7 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// A restore reads the snapshots of its plan long after it has chosen them, and the retention of a
+// A restore reads the snapshots of its plan long after it chose them, and the retention of a
 // running cluster may remove one meanwhile. So the plan holds the small ones in memory, which also
 // saves downloading them again. A larger one is replaced by the later snapshot of its group.
 
@@ -27,7 +27,7 @@ const maxHeldBytes = 64 << 20
 var ErrUpgradedMeanwhile = errors.New("the cluster was upgraded while its backup was read: run the command again")
 
 // checkSnapshot reads a snapshot to its end, and holds it if it is intact and there is room. It
-// raises the machine version of the plan's catalog to that of the snapshot.
+// raises the machine version of the plan's catalog to the snapshot's.
 func (p *Plan) checkSnapshot(ctx context.Context, snapshot contents.Piece) error {
 	if snapshot.Unusable != nil {
 		return snapshot.Unusable

@@ -15,25 +15,25 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// Terms is a keyspace's policy as the backup has saved it: its access rules (Access), and its
-// settings. The name has nothing to do with Raft's terms.
+// Terms is a keyspace's policy as the backup saved it: its access rules (Access), and its settings.
+// The name is unrelated to Raft's terms.
 //
 // The policy is not part of a keyspace's data, but of the cluster's catalog, which the backup saves
 // whenever it changes. For a keyspace that still exists, the policy comes from the newest saved
-// catalog. For a deleted one, it comes from the last catalog that has the keyspace's row.
+// catalog. For a deleted one, it comes from the last catalog that contains the keyspace's row.
 //
 // A policy is a tenant's. A restore gives a tenant another group, and the policy then passes to
 // that. It never passes to another tenant that gets the name.
 type Terms struct {
-	// Policy has the keyspace's access and settings. Its tenant id lets the keyspaces that follow
+	// Policy holds the keyspace's access and settings. Its tenant id lets the keyspaces that follow
 	// it recognize it after a restore.
 	catalog.Policy
 	// Saved is the last time at which the keyspace is known to have had this policy.
 	Saved time.Time
 	// Revoked are the revocations of the whole cluster, from the newest saved catalog.
 	Revoked []catalog.Revocation
-	// Shared lists those of the keyspace's trusted CAs that another keyspace trusted too, or whose
-	// clients were routed to another keyspace.
+	// Shared lists the keyspace's trusted CAs that another keyspace trusted too, or whose clients
+	// were routed to another keyspace.
 	Shared []catalog.Authority
 	// Routes says, for each CA in Shared, to which keyspace the CA's clients were routed, and which
 	// other keyspaces trusted it. A cluster must store these records before it trusts that CA for
@@ -47,16 +47,11 @@ type Terms struct {
 }
 
 // FindTerms returns the last saved policy of the keyspace that had this name and was the group id.
-// The caller gets that id from State.Group. The errors are those of Restore.
-//
-// The policy must never admit a client whose access was withdrawn later. So:
-//   - Terms returns the last policy, even if the data is restored to an earlier moment.
-//   - It fails if that catalog is damaged or lost, instead of using an older one.
-//   - If a later group of the same tenant has had the name, the result is the policy of that.
-//   - If the keyspace has lost its name below upgrade level 9, and another group has had that
-//     since, the result admits only the clients that both groups admit.
+// It must never admit a client whose access was withdrawn later, so it fails instead of using an
+// older catalog. backup.Reader.Terms lists the rules.
 func FindTerms(ctx context.Context, r *contents.Reader, name string, id wire.GroupID) (policy Terms, err error) {
-	err = r.Consult(ctx, contents.Question{Names: []string{name}, Need: contents.NewestState, Waits: true}, func(a *contents.Account) (err error) {
+	q := contents.Question{Names: []string{name}, Need: contents.NewestState, Waits: true}
+	err = r.Consult(ctx, q, func(a *contents.Account) (err error) {
 		policy, err = policyFinder{a}.findPolicy(ctx, name, id)
 		return err
 	})
@@ -66,7 +61,7 @@ func FindTerms(ctx context.Context, r *contents.Reader, name string, id wire.Gro
 // policyFinder finds the last policy of a keyspace's tenant in the saved catalogs of an account.
 type policyFinder struct{ account *contents.Account }
 
-// findPolicy does the work of Terms.
+// findPolicy does the work of FindTerms.
 func (f policyFinder) findPolicy(ctx context.Context, name string, group wire.GroupID) (policy Terms, err error) {
 	if errors.Is(f.account.NoCatalog, contents.ErrNoCatalog) {
 		return policy, fmt.Errorf("%w: the catalog is missing", contents.ErrNoMoment)
@@ -89,8 +84,8 @@ func (f policyFinder) findPolicy(ctx context.Context, name string, group wire.Gr
 	return policy, nil
 }
 
-// checkLastOwner clears p.LastBelow if the name has had a later owner than id, whose data is
-// purged. Only a reservation that does not know its tenant goes by LastBelow.
+// checkLastOwner clears p.LastBelow if the name had a later owner than id, whose data is purged.
+// Only a reservation that does not know its tenant goes by LastBelow.
 func (f policyFinder) checkLastOwner(ctx context.Context, id records.HistoryID, p *catalog.Provenance) error {
 	_, isTaken := f.account.Newest.Keyspace(id.Name)
 	if p.LastBelow == 0 || isTaken || f.account.Newest.Reservation(id.Name).Lineage != 0 {
@@ -107,8 +102,8 @@ func (f policyFinder) checkLastOwner(ctx context.Context, id records.HistoryID, 
 	return err
 }
 
-// lastPolicy returns the last policy of a owner's tenant, without the revocations. isRecorded is
-// that of recordedPolicy.
+// lastPolicy returns the last policy of an owner's tenant, without the revocations. isRecorded is
+// as in recordedPolicy.
 func (f policyFinder) lastPolicy(ctx context.Context, id records.HistoryID) (policy Terms, isRecorded bool, err error) {
 	policy, isRecorded, err = f.recordedPolicy(ctx, id)
 	if err == nil && !isRecorded {
@@ -117,7 +112,7 @@ func (f policyFinder) lastPolicy(ctx context.Context, id records.HistoryID) (pol
 	return policy, isRecorded, err
 }
 
-// recordedPolicy is lastPolicy for a owner that has had its name at upgrade level 9. isRecorded is
+// recordedPolicy is lastPolicy for an owner that owned its name at upgrade level 9. isRecorded is
 // false for any other.
 func (f policyFinder) recordedPolicy(ctx context.Context, id records.HistoryID) (_ Terms, isRecorded bool, _ error) {
 	if !f.account.HasTenures() {
@@ -142,15 +137,19 @@ func (f policyFinder) recordedPolicy(ctx context.Context, id records.HistoryID) 
 	return f.termsOf(view, &g, cmp.Or(row.Last.Ended, row.In.SavedAt)), true, nil
 }
 
-// lastRowOfTenant returns the row of the last keyspace that has had name as the tenant of first.
-// That may be first itself.
-func (f policyFinder) lastRowOfTenant(ctx context.Context, name string, first contents.SavedRow) (contents.SavedRow, error) {
+// lastRowOfTenant returns the row of the last keyspace that owned name as the tenant of first. That
+// may be first itself.
+func (f policyFinder) lastRowOfTenant(
+	ctx context.Context,
+	name string,
+	first contents.SavedRow,
+) (contents.SavedRow, error) {
 	if first.HasNameStill() {
 		return first, nil
 	}
 	last, tenant := first, first.TenantID(f.account.Reader.Cluster())
 	later := f.possibleLaterOwners(records.HistoryID{Name: name, Group: first.ID})
-	// A catalog must have each keyspace that has followed one of the tenant's, and may be its own.
+	// A catalog must have each keyspace that followed one of the tenant's, and may be its own.
 	isNeeded := map[wire.GroupID]bool{}
 	need := func(row *contents.SavedRow) {
 		if next := row.Last.Next; row.Last.NextIsSuccessor && !isNeeded[next] {
@@ -161,11 +160,12 @@ func (f policyFinder) lastRowOfTenant(ctx context.Context, name string, first co
 	need(&first)
 	for ; len(later) > 0; later = later[1:] {
 		id := records.HistoryID{Name: name, Group: later[0]}
+		isNewerThanCatalog := contents.OwnershipOf(f.account.Newest.View, id) == contents.LaterOwner
 		row, err := f.account.LastRow(ctx, id)
 		switch {
 		case err != nil:
 			return contents.SavedRow{}, err
-		case row.Name == "" && (isNeeded[id.Group] || contents.OwnershipOf(f.account.Newest.View, id) == contents.LaterOwner):
+		case row.Name == "" && (isNeeded[id.Group] || isNewerThanCatalog):
 			return contents.SavedRow{}, noSavedRow(id)
 		case row.HasAccess() && row.TenantID(f.account.Reader.Cluster()) == tenant && row.Rank() > last.Rank():
 			last = row
@@ -175,8 +175,8 @@ func (f policyFinder) lastRowOfTenant(ctx context.Context, name string, first co
 	return last, nil
 }
 
-// possibleLaterOwners returns the groups that may have had the name after the owner id. Either
-// their place among the histories or their ids may say so, since a clock can be wrong.
+// possibleLaterOwners returns the groups that may have owned the name after the owner id. Either
+// their position among the histories or their ids may say so, since a clock can be wrong.
 func (f policyFinder) possibleLaterOwners(id records.HistoryID) (later []wire.GroupID) {
 	isPast := false
 	for _, history := range f.account.HistoriesOf(id.Name) {
@@ -193,7 +193,7 @@ func (f policyFinder) possibleLaterOwners(id records.HistoryID) (later []wire.Gr
 	return later
 }
 
-// termsOf returns the policy that the keyspace g has had in view, up to the time saved.
+// termsOf returns the policy that the keyspace g had in view, up to the time saved.
 func (f policyFinder) termsOf(view *catalog.View, g *catalog.Group, saved int64) Terms {
 	provenance := g.Provenance(f.account.Reader.Cluster())
 	isLater := func(history *contents.History) bool { return history.ID().Group > g.ID }

@@ -19,15 +19,14 @@ import (
 
 // This file purges deleted keyspaces, which means removing all their data from the backup.
 //
-// A keyspace's history is stored as pieces. A piece is either an object of its own in the
-// keyspace's folder, or a section of a pack. A purge deletes the first kind, and rewrites the packs
-// without the second. It copies the other sections as they are, so it needs no decryption key.
+// A purge deletes the keyspace's own objects, and rewrites the packs without its sections. It
+// copies the other sections as they are, so it needs no private key.
 //
 // purgePasses bounds how often a purge lists the backup. One pass may not suffice, because a node
 // may meanwhile move the keyspace's data from packs into its folder.
 const purgePasses = 8
 
-// Purged says what a purge has removed.
+// Purged says what a purge removed.
 type Purged struct {
 	// Objects counts the deleted objects, and Packs the packs that were rewritten without the
 	// keyspace. Bytes is the size of the keyspace's data in both.
@@ -47,11 +46,9 @@ func NewPurger(reader *contents.Reader, groups []wire.GroupID) *Purger {
 	return &Purger{reader: reader, groups: groups}
 }
 
-// Purge permanently removes the data of the keyspaces with the groups ids from the backup, under
-// every name that they have had. The caller must make sure that the keyspaces are deleted. Purge
-// needs no decryption key, and can be repeated after any error. If a pack cannot be read, Purge
-// removes everything else and returns an error that names the pack. A versioned bucket keeps what
-// Purge deletes, until its noncurrent versions expire.
+// Purge permanently removes the groups' data, under every name that they used. It can be repeated
+// after any error. If a pack cannot be read, Purge removes everything else and returns an error
+// that names the pack.
 func (x *Purger) Purge(ctx context.Context) (done Purged, _ error) {
 	// Drop the records first, because after an interruption they would show the deleted objects as
 	// lost. That needs space, which a full bucket has only later, so the last pass does it again.
@@ -89,15 +86,15 @@ func (x *Purger) Purge(ctx context.Context) (done Purged, _ error) {
 	return done, errors.New("objects of the keyspace keep appearing: is a cluster still backing it up?")
 }
 
-// purgeable is the data that one pass of a purge has found.
+// purgeable is the data that one pass of a purge found.
 type purgeable struct {
 	keys  []string                 // the objects to delete
 	packs map[string]bucket.Object // the packs to rewrite, by key
 	bytes int64                    // the size of the data in both
 }
 
-// findPurgeable lists the backup, and returns the data of the groups ids. After an error, it
-// returns what it has found up to then.
+// findPurgeable lists the backup, and returns the data of the purged groups. After an error, it
+// returns what it found up to then.
 func (x *Purger) findPurgeable(ctx context.Context) (purgeable, error) {
 	found := purgeable{packs: map[string]bucket.Object{}}
 	x.reader.IgnoresSortedUpTo = true // A pack that is sorted may still be there.
@@ -118,15 +115,15 @@ func (x *Purger) findPurgeable(ctx context.Context) (purgeable, error) {
 	return found, err
 }
 
-// repackAll rewrites the packs without the sections of the groups ids. It goes on after a failure,
-// and returns the first one.
+// repackAll rewrites the packs without the sections of the purged groups. It continues after a
+// failure, and returns the first one.
 func (x *Purger) repackAll(
 	ctx context.Context,
 	packs map[string]bucket.Object,
 ) (rewritten int, failed error) {
 	toDelete := func(s records.LocatedSection) bool { return slices.Contains(x.groups, s.Extent.Group) }
 	for _, key := range slices.Sorted(maps.Keys(packs)) {
-		// A pack that has just vanished, or was garbled in transit, is left to the next pass.
+		// A pack that just vanished, or was garbled in transit, is left to the next pass.
 		if err := x.Repack(ctx, packs[key], toDelete); err == nil {
 			rewritten++
 		} else if !contents.IsTransient(err) {
@@ -138,8 +135,8 @@ func (x *Purger) repackAll(
 
 // Repack replaces a pack by a copy without the sections that toDelete selects. The copy gets a new
 // key, because readers rely on objects never changing. That key differs only in its random suffix,
-// and so keeps the time that it contains. The old pack is deleted only after verifyingBucket has
-// read the copy back.
+// and so keeps the time that it contains. The old pack is deleted only after VerifyingBucket read
+// the copy back.
 func (x *Purger) Repack(ctx context.Context, o bucket.Object, toDelete func(records.LocatedSection) bool) error {
 	if kept := slices.DeleteFunc(slices.Clone(x.reader.Packs[o.Key]), toDelete); len(kept) > 0 {
 		stored, err := x.fetchVerbatim(ctx, o)
@@ -189,7 +186,7 @@ func (x *Purger) fetchVerbatim(ctx context.Context, o bucket.Object) ([]byte, er
 }
 
 // checkOwner checks that the nodes can read a new object of a backup in a directory. They cannot if
-// this process runs as root, and has failed to give the object to the owner of its folder.
+// this process runs as root, and failed to give the object to the owner of its folder.
 func (x *Purger) checkOwner(key string) error {
 	if bucket.IsS3(x.reader.URL) {
 		return nil

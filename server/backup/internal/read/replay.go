@@ -15,25 +15,6 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// A keyspace is restored by loading a base, which is its whole state at one log index, into a
-// temporary store, and applying (replaying) the commands that followed. The words of this file:
-//   - A piece is a stored base, or a stored run of commands (changes). It consists of sections,
-//     which are decoded one by one.
-//   - An extent describes a piece or a section. It has the commands after the log index From, up to
-//     the index To. Last is the time of its last command, in Unix milliseconds.
-//   - A history is all the pieces of one group. A name has several histories if several groups have
-//     had that name.
-//   - A chain is a base and the changes that follow it without a hole.
-//   - A watermark is a separate record of how far a keyspace was once shipped (uploaded). It shows
-//     whether the end of a history is lost.
-//   - A Moment is the time or the revision to restore. The zero Moment is the latest state.
-//
-// restore chooses a chain, has it replayed, and checks that the result is the state that was
-// asked for.
-//
-// maxBatch and maxBatchBytes limit the number and the total size of the commands in one batch.
-const maxBatch, maxBatchBytes = 1024, 4 << 20
-
 // Replayer rebuilds the states of keyspaces from their chains, in a scratch space. Every job that
 // needs a keyspace's keys uses one.
 type Replayer struct {
@@ -91,7 +72,7 @@ func (r *Replayer) replayExactly(ctx context.Context, source keyspaceSource, m c
 }
 
 // replay loads the base of a chain, and applies its changes up to m. stopped reports that the chain
-// goes on beyond m. If m is a time, the times of the applied commands are recorded in times, from
+// continues beyond m. If m is a time, the times of the applied commands are recorded in times, from
 // which the caller can detect a wrong clock.
 //
 // The commands up to minIndex are applied even if their times are after m. minIndex is the index of
@@ -136,7 +117,7 @@ func (r *Replayer) replay(
 	if err != nil {
 		return nil, false, errors.Join(err, s.Close())
 	}
-	// The replay has also stopped early if the last command was cut off at the wanted revision.
+	// The replay also stopped early if the last command was cut off at the wanted revision.
 	return s, stopped || (s.lastCutOff && s.Revision == s.stopRevision), nil
 }
 
@@ -172,7 +153,7 @@ func (r *Replayer) loadBase(ctx context.Context, base contents.Piece) (*State, e
 	return s, nil
 }
 
-// advance applies the commands in pieces that s does not have yet. It calls wanted before each
+// advance applies the commands in pieces that s does not contain yet. It calls wanted before each
 // command, and stops when wanted returns false. wanted may flush s.
 func (r *Replayer) advance(
 	ctx context.Context,

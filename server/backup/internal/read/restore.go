@@ -22,7 +22,13 @@ type keyspaceRestore struct {
 
 // Restore rebuilds the keyspace with the given name as it was at m. Unless group is 0, it ignores
 // the other groups that used the name.
-func Restore(ctx context.Context, replayer *Replayer, name string, group wire.GroupID, m contents.Moment) (s *State, err error) {
+func Restore(
+	ctx context.Context,
+	replayer *Replayer,
+	name string,
+	group wire.GroupID,
+	m contents.Moment,
+) (s *State, err error) {
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return nil, err
 	}
@@ -58,7 +64,7 @@ func (r *keyspaceRestore) run(ctx context.Context) (*State, error) {
 	}
 
 	// The remaining checks look for lost changes after the end of the backup. Such changes do not
-	// matter if the replay has stopped before the end, or if a revision was asked for.
+	// matter if the replay stopped before the end, or if a revision was asked for.
 	byRevision := m.Time.IsZero() && m.Revision > 0
 	if !s.Latest || byRevision {
 		return s, nil
@@ -72,7 +78,8 @@ func (r *keyspaceRestore) run(ctx context.Context) (*State, error) {
 		s.Successor, err = r.lostSuccessor(source.namesakes)
 	}
 	if s.Successor != 0 && m.Time.IsZero() {
-		err = fmt.Errorf("%w: it has no base snapshot of the keyspace that was last called %s; --revision %d gives the one before",
+		err = fmt.Errorf("%w: it has no base snapshot of the keyspace that was last called %s; "+
+			"--revision %d gives the one before",
 			contents.ErrNoMoment, name, s.Revision)
 	}
 	if err == nil && a.Group == 0 {
@@ -90,8 +97,8 @@ func (r *keyspaceRestore) run(ctx context.Context) (*State, error) {
 	return s, nil
 }
 
-// vanishedError says that the bucket has lost the last keyspace of a name. earlier are the
-// histories of those before it.
+// vanishedError says that the bucket lost the last keyspace of a name. earlier are the histories of
+// the name's earlier owners.
 func vanishedError(name string, earlier []*contents.History) error {
 	err := fmt.Errorf("%w: the objects of the keyspace that was last called %s were uploaded, but are missing",
 		contents.ErrNoMoment, name)

@@ -22,23 +22,21 @@ import (
 // ops.BackupCopy, a "copy", which gives the keyspace's name, its group, and the log index that the
 // backup should reach.
 //
-// The backup stores a keyspace in pieces. A base is the whole state at one log index, and changes
-// are the commands after some index. A History lists all pieces of one group under one
-// name. A chain is a base and the changes that follow it without a hole. This file finds a chain
-// for each copy, and replays the chains concurrently, up to Moment{}, which stands for the
-// latest state.
+// This file finds a chain for each copy, and replays the chains concurrently, up to the latest
+// state.
 //
-// consult may make several passes, each with a new account of the backup. The first uses the
-// inventory, a stored list of the objects that the newest states need. A copy that meets missing or
-// damaged data is tried again in the next pass, finally with a listing of the whole history.
+// Consult may make several passes, each with a new account of the backup. The first uses the
+// inventory. A copy that meets missing or damaged data is tried again in the next pass, finally
+// with a listing of the whole history.
 //
 // Concurrent restores share restoresAtOnce slots. A keyspace takes one slot, and another for each
-// bytesPerSlot that it has in the bucket. So one of 5 MiB takes 6 slots. One of 31 MiB or more
+// bytesPerSlot that it stores in the bucket. So one of 5 MiB takes 6 slots. One of 31 MiB or more
 // takes all 32, and has the temporary disk space to itself.
 const restoresAtOnce, bytesPerSlot = 32, 1 << 20
 
-// plannedRestore says how to restore one copy of a keyspace that a recovery has found in the backup
-// (see Shipper.Compare). The source is valid unless err says why the copy cannot be restored.
+// plannedRestore says how to restore one copy of a keyspace that a recovery found in the backup
+// (see backup.Shipper.Compare). The source is valid unless err says why the copy cannot be
+// restored.
 type plannedRestore struct {
 	keyspaceSource
 	err error
@@ -74,12 +72,13 @@ func (x *CopyRestore) planRestores(ctx context.Context, a *contents.Account, wan
 
 	// A plan reads objects where pieces overlap, so the copies are planned side by side.
 	plans := make([]plannedRestore, len(x.copies))
-	panicked := contents.ListConcurrently(ctx, len(x.copies), contents.FetchesAtOnce, func(ctx context.Context, i int) error {
+	plan := func(ctx context.Context, i int) error {
 		if wanted(i) {
 			plans[i].keyspaceSource, plans[i].err = planCopy(ctx, a, x.copies[i])
 		}
 		return nil
-	})
+	}
+	panicked := contents.ListConcurrently(ctx, len(x.copies), contents.FetchesAtOnce, plan)
 	if panicked != nil {
 		return slices.Repeat([]plannedRestore{{err: panicked}}, len(x.copies))
 	}
@@ -102,9 +101,9 @@ func planCopy(ctx context.Context, a *contents.Account, k ops.BackupCopy) (keysp
 	return source, err
 }
 
-// Check predicts, for each of the copies of keyspaces, the error that RestoreCopies would
-// meet, or nil. It reads only an account of the backup, and one object. In a dry run, it also looks
-// for the objects that the inventory names. It is for `flotilla cluster recover`.
+// Check predicts, for each of the copies of keyspaces, the error that Run would return, or nil. It
+// reads only an account of the backup, and one object. With isThorough, which a dry run sets, it
+// also looks for the objects that the inventory names.
 func (x *CopyRestore) Check(ctx context.Context, isThorough bool) ([]error, error) {
 	// Each pass plans the copies that have an error, so every copy begins with a placeholder error.
 	plans := slices.Repeat([]plannedRestore{{err: contents.ErrNoMoment}}, len(x.copies))
@@ -158,13 +157,11 @@ func failLostPlans(ctx context.Context, b bucket.Bucket, plans []plannedRestore)
 	}
 }
 
-// Run rebuilds the copies of many keyspaces concurrently, from one listing. A pack is
-// fetched only once. RestoreCopies passes each state to use, and closes it afterwards. bump is how
-// far the state's revision must be raised to exceed every revision that a keyspace of this name has
-// had.
+// Run rebuilds the copies of many keyspaces concurrently, from one listing. A pack is fetched only
+// once. Run passes each state to use, and closes it afterwards. bump is how far the state's
+// revision must be raised to exceed every revision that a keyspace of this name ever had.
 //
-// It returns the error of each copy, which may be that of use. It is for `flotilla cluster
-// recover`.
+// It returns the error of each copy, which may come from use.
 func (x *CopyRestore) Run(ctx context.Context, use func(i int, s *State, bump int64) error) []error {
 	// problems holds the result of each copy, and also serves as the list of what is left to do.
 	problems := slices.Repeat([]error{errNotTried}, len(x.copies))

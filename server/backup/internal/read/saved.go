@@ -34,13 +34,11 @@ func NewClusterRestore(replayer *Replayer, isThorough bool) *ClusterRestore {
 	return &ClusterRestore{replayer: replayer, isThorough: isThorough}
 }
 
-// Saved returns the cluster as the backup has it at a time, group by group. The zero time stands
-// for the latest state. It is for flotilla's own restore, which compares each group with other
-// sources. Closing the result closes r.
+// Saved returns the cluster as it was at a time, group by group. The zero time stands for the
+// latest state. It is for flotilla's own restore, which compares each group with other sources.
+// Closing the result closes the reader.
 //
-// The backup stores a group's data in pieces. A keyspace is restored from a chain, which is a base
-// state and the pieces of changes after it. Any other group is restored from a snapshot. Saved
-// works in two steps:
+// Saved works in two steps:
 //  1. It makes a plan, which chooses the chain or the snapshot of each group. For that it reads the
 //     listings, the catalog and the snapshots. The plan notes each problem as a remark. A remark
 //     with a fault means that data is missing, and any other is a warning.
@@ -97,12 +95,13 @@ func (r *ClusterRestore) Saved(ctx context.Context, at time.Time) (*saved.Cluste
 	return cluster, nil
 }
 
-// adoptLaterKeyspaces adds to a plan of the latest state the keyspaces that have got their names
-// after the catalog was saved, unless they have been deleted again.
+// adoptLaterKeyspaces adds to a plan of the latest state the keyspaces that got their names after
+// the catalog was saved, unless they have been deleted again.
 func (p *Plan) adoptLaterKeyspaces() {
 	for i, history := range p.laterKeyspaces {
 		id := history.ID()
-		// Of two groups that are offered for one name, the restore takes that with the higher id.
+		// Of two groups that are offered for one name, the restore takes the one with the higher
+		// id.
 		isReplacedByOlder := slices.ContainsFunc(p.laterKeyspaces[i+1:], func(next *contents.History) bool {
 			return next.ID().Name == id.Name && next.ID().Group < id.Group
 		})
@@ -117,8 +116,8 @@ func (p *Plan) adoptLaterKeyspaces() {
 	}
 }
 
-// catalogOnly returns a saved.Cluster that has the plan's catalog, and so far no other group than
-// group 0.
+// catalogOnly returns a saved.Cluster that contains the plan's catalog, and so far no other group
+// than group 0.
 func (p *Plan) catalogOnly(ctx context.Context) *saved.Cluster {
 	state := p.Catalog.State
 	return &saved.Cluster{
@@ -147,7 +146,7 @@ func (s *State) saved() saved.State {
 }
 
 // PlanCluster returns the plan for a time. It believes a fault only after another look (see
-// consult). extend, unless nil, adds to each plan before that is judged.
+// contents.Reader.Consult). extend, unless nil, adds to each plan before that is judged.
 func (r *ClusterRestore) PlanCluster(ctx context.Context, at time.Time, extend func(*Plan)) (p *Plan, _ error) {
 	err := r.replayer.reader.Consult(ctx, AboutCluster(at), func(a *contents.Account) (err error) {
 		p, err = NewPlan(ctx, a, r.replayer)
@@ -179,8 +178,8 @@ func (r *ClusterRestore) isInDoubt(ctx context.Context, p *Plan) bool {
 	return errors.Join(contents.LookForChains(ctx, p.Account.Reader.Bucket, chains)...) != nil
 }
 
-// distributeRemarks distributes the plan's remarks. Each becomes a fault of its group, a fault of
-// the cluster, or a note on the cluster. A mere warning about a group that has a state is dropped.
+// distributeRemarks turns each remark of the plan into a fault of its group, a fault of the
+// cluster, or a note on the cluster. A mere warning about a group that has a state is dropped.
 func (p *Plan) distributeRemarks(c *saved.Cluster) {
 	for _, remark := range p.Remarks {
 		g := c.Groups[remark.group]
@@ -206,12 +205,12 @@ func (p *Plan) distributeRemarks(c *saved.Cluster) {
 // its state.
 func (p *Plan) describeKeyspace(g *saved.Group, id wire.GroupID) {
 	c := p.Keyspaces[id].chain
-	// The chain has all writes up to the time until, and ends at the log index c.end.To.
+	// The chain contains all writes up to the time until, and ends at the log index c.End.To.
 	until, _ := p.Account.CompleteUntil(c) // The plan already has a remark about this error.
 	g.Index = c.End.To
-	// The log has gone beyond the chain if the watermark (the record of how far the backup once
-	// reached) says so, or if a piece follows after a gap. For example, if the chain ends at 100
-	// and a later piece holds 121 to 150, then Index is 100 and Committed is 150.
+	// The log went beyond the chain if the watermark says so, or if a piece follows after a gap.
+	// For example, if the chain ends at 100 and a later piece holds 121 to 150, then Index is 100
+	// and Committed is 150.
 	g.Committed = max(c.End.To, p.Account.Marks[id].To)
 	if c.AfterGap != nil {
 		g.Committed = max(g.Committed, c.AfterGap.To)
@@ -235,7 +234,7 @@ func (p *Plan) describeKeyspace(g *saved.Group, id wire.GroupID) {
 func (p *Plan) findTerm(ctx context.Context, id wire.GroupID, end wire.Index) wire.Term {
 	source := p.Keyspaces[id]
 	term := p.replayer.lastTerm(ctx, source.History, end)
-	// If the history comes from the inventory, it lacks the changes from before the newest base.
+	// If the history comes from the inventory, it omits the changes from before the newest base.
 	// The last command may be among those, so list the whole history and look again.
 	if term == 0 && source.fromInventory && len(source.History.OfKind(records.KindChanges)) > 0 {
 		_ = p.Account.Reader.Relist(ctx, source.History) // After an error the term stays unknown.
@@ -259,17 +258,17 @@ func (p *Plan) replayKeyspace(ctx context.Context, g *saved.Group, id wire.Group
 // lastTerm returns the term of the last command in the chain that ends at the index end. It returns
 // 0 if that command is stored only as part of a base, or if it cannot be read.
 func (r *Replayer) lastTerm(ctx context.Context, history *contents.History, end wire.Index) (term wire.Term) {
-	// A base does not supply the term, so the term must come from a stored command. history.chains
-	// returns each chain in its longest form, which begins at its oldest base. So it also has the
-	// changes that precede a later base.
+	// A base does not supply the term, so the term must come from a stored command. History.Chains
+	// returns each chain in its longest form, which begins at its oldest base. So it also contains
+	// the changes that precede a later base.
 	chains := history.Chains()
 	i := slices.IndexFunc(chains, func(c contents.Chain) bool { return c.End.To == end })
 	if i < 0 {
 		return 0
 	}
 
-	// Read the pieces from the newest back, until one has a command. term is then that of its last
-	// command.
+	// Read the pieces from the newest back, until one contains a command. term then comes from its
+	// last command.
 	for _, p := range slices.Backward(chains[i].Changes) {
 		err := r.reader.ReadPieces(ctx, []contents.Piece{p}, func(_ records.Extent, content io.Reader) error {
 			return records.ReadChanges(content, func(c records.Change) error {

@@ -55,11 +55,9 @@ func wrapScratchError(err error) error {
 	return err
 }
 
-// checkSpace fails early if a restore would run out of disk space. A restore rebuilds each keyspace
-// from a chain, which is a base (a full copy) and the commands after it. The chain is stored as a
-// series of pieces. The restore replays it up to m, the time or revision to restore, in a temporary
-// directory that is called the scratch space. The keyspaces use that one after another, so each
-// chain must fit into it. checkSpace returns the scratch space that they need.
+// checkSpace fails early if a restore would run out of disk space. The chains are replayed up to m
+// one after another, so each must fit into the scratch space. checkSpace returns the scratch space
+// that they need.
 func (r *Replayer) checkSpace(ctx context.Context, chains []contents.Chain, m contents.Moment) (int64, error) {
 	// Create and remove a directory, to check that the scratch space can be written.
 	probe, err := os.MkdirTemp(r.Scratch.Dir, "flotilla-restore-")
@@ -112,7 +110,7 @@ func (r *Replayer) measure(ctx context.Context, c contents.Chain, m contents.Mom
 			return size.addBase(content)
 		}
 		err := records.ReadChanges(content, size.addChange)
-		// Stop at the chain's last log index, or once the changes have passed m.
+		// Stop at the chain's last log index, or once the changes pass m.
 		if err == nil && (e.To >= c.End.To || contents.Piece{Extent: e}.IsAfter(m)) {
 			return contents.ErrStopReading
 		}

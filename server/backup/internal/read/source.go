@@ -11,14 +11,14 @@ import (
 )
 
 // keyspaceSource is where a keyspace's state comes from. For an earlier moment, the source may be a
-// group that the keyspace has since replaced.
+// group that the keyspace replaced later.
 type keyspaceSource struct {
-	// namesakes are the histories of the keyspace's name, oldest first. history is the one of them
+	// namesakes are the histories of the keyspace's name, oldest first. History is the one of them
 	// to which chain belongs.
 	namesakes []*contents.History
 	History   *contents.History
 	chain     contents.Chain
-	// fromInventory says that history was read from the inventory, and not from a listing of the
+	// fromInventory says that History was read from the inventory, and not from a listing of the
 	// bucket. The inventory names only the objects that the newest states need.
 	fromInventory bool
 }
@@ -29,8 +29,13 @@ func sourceOf(a *contents.Account, histories []*contents.History, c contents.Cha
 }
 
 // planKeyspace chooses the chain that leads to m, given the histories of one name, oldest first.
-func planKeyspace(ctx context.Context, a *contents.Account, histories []*contents.History, m contents.Moment) (keyspaceSource, error) {
-	// Refuse pieces that two different clusters have written.
+func planKeyspace(
+	ctx context.Context,
+	a *contents.Account,
+	histories []*contents.History,
+	m contents.Moment,
+) (keyspaceSource, error) {
+	// Refuse pieces that two different clusters wrote.
 	histories, err := a.Reader.UnmixedUpTo(ctx, histories, m)
 	if err != nil {
 		return keyspaceSource{}, err
@@ -47,9 +52,9 @@ func planKeyspace(ctx context.Context, a *contents.Account, histories []*content
 	return sourceOf(a, histories, c), checkSuccessors(histories, c, m.Time)
 }
 
-// checkLostRevision fails if m is a revision, and a later keyspace than that of c may have had it
-// in objects that are lost. A revision stands for the last keyspace of the name that has had it,
-// and one that is created again goes through the same revisions.
+// checkLostRevision fails if m is a revision, and a later keyspace than c's may have reached it in
+// objects that are lost. A revision stands for the last keyspace of the name that reached it, and
+// one that is created again goes through the same revisions.
 func checkLostRevision(a *contents.Account, histories []*contents.History, c contents.Chain, m contents.Moment) error {
 	if !m.Time.IsZero() || m.Revision == 0 {
 		return nil
@@ -66,8 +71,8 @@ func checkLostRevision(a *contents.Account, histories []*contents.History, c con
 	return nil
 }
 
-// mayHaveLostRevision reports whether a history that does not reach a revision has lost objects on
-// that side.
+// mayHaveLostRevision reports whether a history that does not reach a revision lost objects on that
+// side.
 func mayHaveLostRevision(a *contents.Account, history *contents.History, revision int64) bool {
 	bases, changes := history.OfKind(records.KindBase), history.OfKind(records.KindChanges)
 	switch {
@@ -79,6 +84,6 @@ func mayHaveLostRevision(a *contents.Account, history *contents.History, revisio
 		// The marker of an expired first base says at which revision the keyspace began.
 		return false
 	}
-	// Changes are shipped only after a base, and do not say at which revision they begin.
+	// Changes are uploaded only after a base, and do not say at which revision they begin.
 	return len(bases) == 0 || changes[0].From < bases[0].To
 }

@@ -20,6 +20,9 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
+// maxBatch and maxBatchBytes limit the number and the total size of the commands in one batch.
+const maxBatch, maxBatchBytes = 1024, 4 << 20
+
 // State is a keyspace as it was at some moment, in a temporary directory. It must be closed.
 type State struct {
 	// Group is the group that held the keyspace at that time.
@@ -28,15 +31,15 @@ type State struct {
 	// Time is the time of the last command in the state. If no command was replayed, it is the time
 	// of the base.
 	Time time.Time
-	// Latest is set if the backup has no later state of this group.
+	// Latest is set if the backup contains no later state of this group.
 	Latest bool
 	// Complete is the time up to which the keyspace is known to have had this state. A write after
-	// that time may never have been shipped. Complete is zero unless Latest is set.
+	// that time may never have been uploaded. Complete is zero unless Latest is set.
 	Complete time.Time
-	// Successor is a later group that has taken over the keyspace's name, but cannot be restored
-	// because the backup has no base of it. It is 0 if there is no such group.
+	// Successor is a later group that took over the keyspace's name, but cannot be restored because
+	// the backup contains no base of it. It is 0 if there is no such group.
 	Successor wire.GroupID
-	// Avoided has a sentence for each unusable object that the restore has worked around.
+	// Avoided holds a sentence for each unusable object that the restore worked around.
 	Avoided []string
 	// Absence, unless it is nil, says that the keyspace was deleted or replaced while the backup
 	// was stopped or at another location. It may have taken later writes. It is nil unless Latest
@@ -46,13 +49,13 @@ type State struct {
 	dir     string
 	store   *mvcc.Store
 	Machine *mvcc.Machine
-	// batch holds the commands that have been read and wait for flush to apply them. index and term
-	// are those of the last command read, whether it is applied or still in batch.
+	// batch holds the commands that have been read and wait for flush to apply them. Index and Term
+	// belong to the last command read, whether it is applied or still in batch.
 	Index      flotilla.Index
 	Term       flotilla.Term
 	batch      []flotilla.Command
 	batchBytes int
-	// parentHash is the hash of the last command in the log entry at index. The next section
+	// parentHash is the hash of the last command in the log entry at Index. The next section
 	// records the hash of the command that it follows. If the two differ, that section continues a
 	// different log.
 	parentHash records.ParentHash
@@ -61,7 +64,7 @@ type State struct {
 	// off after stopRevision. lastCutOff says that the last command was cut off.
 	stopRevision int64
 	lastCutOff   bool
-	// timesFall says that a restore to a time has seen the keyspace's times go backwards somewhere.
+	// timesFall says that a restore to a time saw the keyspace's times go backwards somewhere.
 	timesFall bool
 	// precedesRecovery is the result of PrecedesRecovery.
 	precedesRecovery bool
@@ -80,19 +83,17 @@ func (s *State) WriteTo(w io.Writer) (int64, error) {
 	return counted.N, err
 }
 
-// Pairs yields the keys of the state that are in a range, in order. It is exported for flotilla's
-// own packages.
+// Pairs yields the keys of the state that are in a range, in order.
 func (s *State) Pairs(keys mvccwire.KeyRange) iter.Seq2[mvccwire.KeyValue, error] {
 	return s.Machine.Pairs(keys)
 }
 
 // TakesNoWrites reports whether the keyspace followed a source in this state, or was fenced by its
-// successor. It is exported for flotilla's own packages.
+// successor.
 func (s *State) TakesNoWrites() bool { return s.Machine.Link().Follows() || s.Machine.Fenced() }
 
-// PrecedesRecovery reports whether a recovery is among the next commands after the time that has
-// selected the state. The keyspace may then have had writes by that time which the recovery has
-// lost. It is exported for flotilla's own packages.
+// PrecedesRecovery reports whether a recovery is among the next commands after the time that
+// selected the state. The keyspace may then have had writes by that time which the recovery lost.
 func (s *State) PrecedesRecovery() bool { return s.precedesRecovery }
 
 // Sum returns the SHA-256 of the state.
@@ -121,8 +122,8 @@ func (s *State) mayReach(revision int64) bool {
 	return s.Revision+int64(n) >= revision || n > 0 && linkwire.MayJumpRevision(s.batch[n-1].Data)
 }
 
-// applySection adds the commands of one section that s does not have yet to the batch, and applies
-// the batch whenever it is full. It returns errStopReading when wanted returns false.
+// applySection adds the commands of one section that s does not contain yet to the batch, and
+// applies the batch whenever it is full. It returns ErrStopReading when wanted returns false.
 func (s *State) applySection(
 	ctx context.Context,
 	e records.Extent,
@@ -134,8 +135,8 @@ func (s *State) applySection(
 		return fmt.Errorf("%w after index %d", contents.ErrHole, have)
 	}
 
-	// Check that the section continues the history that s has, by comparing their parent hashes at
-	// the index have.
+	// Check that the section continues the history of s, by comparing their parent hashes at the
+	// index have.
 	continuity := newContinuityCheck(have, s.parentHash, e, content)
 	last := flotilla.Command{}
 	err := records.ReadChanges(content, func(c records.Change) error {

@@ -12,26 +12,27 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// Namesake is a keyspace that has had a name. It is exported for flotilla's own packages.
+// Namesake is a keyspace that used a name. It is exported for flotilla's own packages.
 type Namesake struct {
 	Group wire.GroupID
-	// Tenant is its tenant id, or 0 if no catalog that can be read has one.
+	// Tenant is its tenant id, or 0 if no catalog that can be read contains one.
 	Tenant uint64
 	// Lineage is catalog.Group.Lineage.
 	Lineage uint64
-	// HasData is false if the backup has only its row in a catalog, as after a purge.
+	// HasData is false if the backup contains only its row in a catalog, as after a purge.
 	HasData bool
 }
 
 // IsSameTenant reports whether n and other are known to belong to one tenant. A standby's copy is
 // the same tenant as its original.
 func (n Namesake) IsSameTenant(other Namesake) bool {
-	return n.Tenant != 0 && (n.Tenant == other.Tenant || cmp.Or(n.Lineage, n.Tenant) == cmp.Or(other.Lineage, other.Tenant))
+	isSameLineage := cmp.Or(n.Lineage, n.Tenant) == cmp.Or(other.Lineage, other.Tenant)
+	return n.Tenant != 0 && (n.Tenant == other.Tenant || isSameLineage)
 }
 
-// TakenOver returns those of a name's keyspaces, which are in order, whose tenant has later come
-// back from another site. A restore passes the tenant id on, while a follower gets one of its own.
-// It is exported for flotilla's own packages.
+// TakenOver returns the keyspaces whose tenant later came back from another site. all are the
+// keyspaces of one name, in order. A restore passes the tenant id on, while a follower gets one of
+// its own.
 func TakenOver(all []Namesake) (groups []wire.GroupID) {
 	for i, n := range all {
 		cameBack := func(later Namesake) bool { return later.IsSameTenant(n) && later.Tenant != n.Tenant }
@@ -42,9 +43,9 @@ func TakenOver(all []Namesake) (groups []wire.GroupID) {
 	return groups
 }
 
-// Namesakes is like Groups, but also says whose each keyspace was. If the last one of the name was
-// deleted and has no data left, it ends with that. Without the decryption key it knows no tenants.
-// It is exported for flotilla's own packages.
+// Namesakes is like Groups, but also says which tenant owned each keyspace. If the last one of the
+// name was deleted and has no data left, it ends with that. Without the decryption key it knows no
+// tenants.
 func (l *Lister) Namesakes(ctx context.Context, name string) ([]Namesake, error) {
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return nil, err
@@ -88,14 +89,20 @@ func tenantOf(a *contents.Account, row *contents.SavedRow) uint64 {
 	return row.TenantID(a.Reader.Cluster())
 }
 
-// laterWithoutData returns the last deleted keyspace that has had name after the owner last, and
-// has no history. Its row is zero if there is none.
-func laterWithoutData(ctx context.Context, a *contents.Account, name string, last *contents.SavedRow) (contents.SavedRow, error) {
+// laterWithoutData returns the last deleted keyspace that owned name after the owner last, and has
+// no history. Its row is zero if there is none.
+func laterWithoutData(
+	ctx context.Context,
+	a *contents.Account,
+	name string,
+	last *contents.SavedRow,
+) (contents.SavedRow, error) {
 	stored := a.ByID()
 	lastIn := func(c contents.SavedCatalog) (latest contents.SavedRow) {
 		after := last
 		for g := range c.Live() {
-			// A deletion ends once a catalog has its row, so the newest may not show that end yet.
+			// A deletion ends once a catalog contains its row, so the newest may not show that end
+			// yet.
 			now := a.Newest.StageOf(g.ID)
 			isGone := g.OwnName() == name && (now == stage.Deleted || now == stage.Deleting)
 			row := contents.SavedRow{Group: *g, In: c}
@@ -131,7 +138,7 @@ func laterWithoutData(ctx context.Context, a *contents.Account, name string, las
 	return contents.SavedRow{}, nil
 }
 
-// isLaterOwner reports whether r has had its name after other. Without ranks the ids must do.
+// isLaterOwner reports whether r owned its name after other. Without ranks the ids must do.
 func isLaterOwner(r, other *contents.SavedRow) bool {
 	return cmp.Or(cmp.Compare(r.Rank(), other.Rank()), cmp.Compare(r.ID, other.ID)) > 0
 }

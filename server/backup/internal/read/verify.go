@@ -19,16 +19,15 @@ import (
 // maxVerifyRounds bounds how often a keyspace is verified while its backup keeps changing.
 const maxVerifyRounds = 32
 
-// Verdict is the result of verifying one Span, which is a period of a keyspace's history that the
-// backup holds without a gap. A Verdict can also be about one object that belongs to no span.
+// Verdict is the result of verifying one Span, or one object that belongs to no span.
 type Verdict struct {
 	contents.Span
-	// Compared counts the full copies of the state (bases) within the span whose hash matched the
-	// replayed state. Live says that the hash of the running keyspace matched too.
+	// Compared counts the bases within the span whose hash matched the replayed state. Live says
+	// that the hash of the running keyspace matched too.
 	Compared int  `json:"compared"`
 	Live     bool `json:"live"`
 	// End is the last log index of a keyspace's span. If the running keyspace has not reached it
-	// after the verification, another cluster has written to the backup.
+	// after the verification, another cluster wrote to the backup.
 	End wire.Index `json:"-"`
 	// Clock describes the part of the span whose times cannot be trusted, because a node's clock
 	// was wrong. It is empty if the times are in order.
@@ -38,25 +37,20 @@ type Verdict struct {
 	Err error `json:"-"`
 }
 
-// Verification is the state of one call of Verify, or of VerifyLatest if latest is set.
-//
-// A keyspace's history in the bucket consists of pieces. A base is a piece with the whole state at
-// the log index To. Changes are a piece with the commands after From, up to To. A base and the
-// changes that follow it without a gap form a chain, and a Span describes a chain to the operator.
-// New pieces arrive in packs. The cluster later moves them into one folder per keyspace, which is
-// called sorting, and may do so during a verification.
+// Verification checks that a backup can be restored. With Latest, it checks only what a recovery of
+// the latest state reads. The cluster may sort its packs meanwhile.
 //
 // A verification takes these steps:
 //  1. It reads an account of the backup from a listing, as a restore does after any fault.
 //  2. It reads the newest snapshots of the catalog and of the other groups that are not keyspaces,
 //     and the catalogs that have the last policies of deleted keyspaces.
 //  3. It looks for keyspaces whose data is missing in whole or in part (see losses).
-//  4. It replays each chain in a temporary file, the scratch space. Whenever the replay reaches a
-//     later base, or the index of the running keyspace, it compares the hashes.
+//  4. It replays each chain in the scratch space. Whenever the replay reaches a later base, or the
+//     index of the running keyspace, it compares the hashes.
 //  5. It reads another account of the names that have a fault. If a sorting, a purge or an upload
-//     has changed what the fault rests on, it verifies that name again.
+//     changed what the fault rests on, it verifies that name again.
 //
-// live has the hash and the index of each running keyspace. It is empty if no cluster was asked.
+// live holds the hash and the index of each running keyspace. It is empty if no cluster was asked.
 type Verification struct {
 	reader   *contents.Reader
 	replayer *Replayer
@@ -65,7 +59,7 @@ type Verification struct {
 	live   map[wire.GroupID]flotilla.StateHash
 	report func(Verdict)
 	Latest bool
-	// deletedAt has the revisions at which keyspaces were deleted, from the catalogs read so far.
+	// deletedAt holds the revisions at which keyspaces were deleted, from the catalogs read so far.
 	deletedAt map[records.HistoryID]int64
 }
 
@@ -105,7 +99,7 @@ func (x *Verification) Run(ctx context.Context) error {
 		return err
 	}
 
-	// Report the packs that the listing has found to be unreadable.
+	// Report the packs that the listing found to be unreadable.
 	for _, key := range slices.Sorted(maps.Keys(x.reader.Unreadable)) {
 		x.report(Verdict{Err: x.reader.Unreadable[key]})
 	}
@@ -124,7 +118,9 @@ func (x *Verification) reportAll(verdicts []Verdict) {
 
 // hasFault reports whether one of the verdicts is about missing or damaged data.
 func hasFault(verdicts []Verdict) bool {
-	return slices.ContainsFunc(verdicts, func(v Verdict) bool { return contents.IsUnsound(v.Err) && !errors.Is(v.Err, contents.ErrKey) })
+	return slices.ContainsFunc(verdicts, func(v Verdict) bool {
+		return contents.IsUnsound(v.Err) && !errors.Is(v.Err, contents.ErrKey)
+	})
 }
 
 // awaitCatalog waits up to two upload intervals for the first catalog, if the cluster is running.
@@ -155,7 +151,7 @@ func (x *Verification) verifyGroups(ctx context.Context, a *contents.Account) (r
 		return results, nil
 	}
 
-	// exists has the groups to verify, and says whether a restore needs them.
+	// exists holds the groups to verify, and says whether a restore needs them.
 	exists := map[wire.GroupID]bool{wire.MetadataGroup: true}
 	for id := range a.Groups {
 		exists[id] = id == wire.MetadataGroup
@@ -212,7 +208,7 @@ func (x *Verification) verifyGroups(ctx context.Context, a *contents.Account) (r
 	return results, nil
 }
 
-// suspect is a keyspace name in which a round of the verification has found a fault.
+// suspect is a keyspace name in which a round of the verification found a fault.
 type suspect struct {
 	// replayed are the verdicts of the replays, and histories are what those could read.
 	replayed  []Verdict
@@ -249,8 +245,8 @@ func (x *Verification) verifyKeyspaces(ctx context.Context, a *contents.Account)
 	}
 }
 
-// verifyRound verifies the keyspaces of a, and returns the suspects for the next round. earlier has
-// those of the previous one.
+// verifyRound verifies the keyspaces of a, and returns the suspects for the next round. earlier
+// holds the suspects of the previous one.
 func (x *Verification) verifyRound(
 	ctx context.Context,
 	a *contents.Account,
@@ -308,8 +304,8 @@ func (x *Verification) verifyRound(
 }
 
 // isConfirmedBy reports whether now, which is from a later account, shows the same losses as s, and
-// still has all its pieces. Further pieces count only if they close a gap, because a busy keyspace
-// always has some.
+// still holds all its pieces. Further pieces count only if they close a gap, because a busy
+// keyspace always has some.
 func (s *suspect) isConfirmedBy(now *suspect) bool {
 	left := map[contents.PieceID]bool{}
 	gaps := map[records.HistoryID]int{}
@@ -333,16 +329,17 @@ func countGaps(history *contents.History) int {
 	return len(slices.DeleteFunc(history.Chains(), func(c contents.Chain) bool { return c.AfterGap == nil }))
 }
 
-// HistoriesToVerify returns the histories of a name that are verified. For VerifyLatest those are
-// the ones of running keyspaces, and the last. If the last one's keyspace has lost the name, it
-// must have been asked for by that name.
+// HistoriesToVerify returns the histories of a name that are verified. With Latest, those are the
+// ones of running keyspaces, and the last. If the last one's keyspace lost the name, it must have
+// been asked for by that name.
 func (x *Verification) HistoriesToVerify(a *contents.Account, name string) []*contents.History {
 	histories := a.HistoriesOf(name)
 	if !x.Latest || len(histories) == 0 {
 		return histories
 	}
 	last := histories[len(histories)-1]
-	wantsLast := x.Name != "" || a.Newest.View == nil || contents.OwnershipOf(a.Newest.View, last.ID()) != contents.FormerOwner
+	wantsLast := x.Name != "" || a.Newest.View == nil ||
+		contents.OwnershipOf(a.Newest.View, last.ID()) != contents.FormerOwner
 	var wanted []*contents.History
 	for _, history := range histories {
 		if x.isRunning(a, history.ID()) || (history == last && wantsLast) {
@@ -352,7 +349,7 @@ func (x *Verification) HistoriesToVerify(a *contents.Account, name string) []*co
 	return wanted
 }
 
-// isRunning reports whether the history is the one in which a running keyspace goes on.
+// isRunning reports whether the history is the one in which a running keyspace continues.
 func (x *Verification) isRunning(a *contents.Account, id records.HistoryID) bool {
 	_, hasHash := x.live[id.Group]
 	return hasHash && a.LaterName(id) == ""
@@ -361,15 +358,16 @@ func (x *Verification) isRunning(a *contents.Account, id records.HistoryID) bool
 // replayHistory verifies one history. It returns only errors that would affect the other keyspaces
 // too.
 func (x *Verification) replayHistory(ctx context.Context, history *contents.History) (results []Verdict, _ error) {
-	// A transient error means that sorting has just moved an object, or that a download was
-	// garbled. In that case the pieces are listed again, and reread repeats the verification.
+	// A transient error means that sorting just moved an object, or that a download was garbled. In
+	// that case the pieces are listed again, and Reread repeats the verification.
 	err := contents.Reread(ctx, func() error {
 		results = x.verifyHistory(ctx, x.partToVerify(history))
 		for _, v := range results {
+			isOutage := errors.Is(v.Err, contents.ErrUndelivered) && !contents.IsPieceError(v.Err)
 			if contents.IsTransient(v.Err) {
 				return cmp.Or(x.reader.Relist(ctx, history), v.Err)
-			} else if errors.Is(v.Err, contents.ErrScratch) || (errors.Is(v.Err, contents.ErrUndelivered) && !contents.IsPieceError(v.Err)) {
-				// The scratch space has failed, or the bucket delivers nothing at all. Neither says
+			} else if errors.Is(v.Err, contents.ErrScratch) || isOutage {
+				// The scratch space failed, or the bucket delivers nothing at all. Neither says
 				// anything about this history.
 				return v.Err
 			}
@@ -380,9 +378,9 @@ func (x *Verification) replayHistory(ctx context.Context, history *contents.Hist
 		return nil, cmp.Or(ctx.Err(), err)
 	}
 
-	// If the newest span has a damaged object, tell the operator whether a restore can avoid that
-	// object. The chain c ends at the latest state only if no piece lies beyond it (AfterGap is
-	// nil).
+	// If the newest span contains a damaged object, tell the operator whether a restore can avoid
+	// that object. The chain c ends at the latest state only if no piece lies beyond it (AfterGap
+	// is nil).
 	if len(results) > 0 {
 		v := &results[len(results)-1]
 		c, _ := history.NewestChain()
@@ -393,8 +391,8 @@ func (x *Verification) replayHistory(ctx context.Context, history *contents.Hist
 	return results, nil
 }
 
-// partToVerify returns the part of a history that is to be verified. For VerifyLatest it drops all
-// bases but that of the newest chain.
+// partToVerify returns the part of a history that is to be verified. With Latest, it drops all
+// bases but the newest.
 func (x *Verification) partToVerify(history *contents.History) *contents.History {
 	c, found := history.NewestChain()
 	if !x.Latest || !found {
@@ -408,7 +406,7 @@ func (x *Verification) partToVerify(history *contents.History) *contents.History
 }
 
 // isRestorable reports whether the state at the end of c can be restored, if need be from other
-// pieces than those of c.
+// pieces than c's.
 func (r *Replayer) isRestorable(ctx context.Context, history *contents.History, c contents.Chain) bool {
 	s, err := r.replayWithFallback(ctx, history, c, contents.Moment{})
 	return s != nil && errors.Join(err, s.Close()) == nil

@@ -25,7 +25,7 @@ func (x *Verification) verifyHistory(ctx context.Context, history *contents.Hist
 		v := Verdict{Span: spans[i], End: c.End.To}
 		v.Err = x.verifyChain(ctx, history, c, &v)
 		// AfterGap is the first piece beyond a gap at the end of the chain. If it is a base, the
-		// backup has only been interrupted. If it has changes, objects were lost, because changes
+		// backup was only interrupted. If it contains changes, objects were lost, because changes
 		// are uploaded only where they continue an earlier piece.
 		if v.Err == nil && c.AfterGap != nil && c.AfterGap.Kind == records.KindChanges {
 			v.Err = c.GapError()
@@ -43,7 +43,11 @@ type checkpoint struct {
 }
 
 // checkpointsOf returns the checkpoints of the chain c, ordered by index.
-func checkpointsOf(history *contents.History, c contents.Chain, live map[wire.GroupID]flotilla.StateHash) (points []checkpoint) {
+func checkpointsOf(
+	history *contents.History,
+	c contents.Chain,
+	live map[wire.GroupID]flotilla.StateHash,
+) (points []checkpoint) {
 	inChain := func(i flotilla.Index) bool { return c.Base.To <= i && i <= c.End.To }
 	for _, base := range history.OfKind(records.KindBase) {
 		if base.Extent != c.Base.Extent && inChain(base.To) {
@@ -85,9 +89,7 @@ func (x *Verification) verifyChain(ctx context.Context, history *contents.Histor
 		}
 		return nil
 	}
-	// The timeline collects the times of the history, to find out whether a clock was wrong.
-	// AddCommand records the time of each replayed command. ConsumePieces records the times of the
-	// pieces up to an index.
+	// Collect the times of the history, to find out whether a clock was wrong.
 	times := contents.NewTimeOrder(history)
 	times.ConsumePieces(c.Base.To, contents.CommandsUnread)
 	err = x.replayer.advance(ctx, s, c.Changes, func(next records.Change) (bool, error) {
@@ -121,19 +123,21 @@ func (x *Verification) compare(
 	if p.base == nil {
 		v.Live = got == running
 		if !v.Live && p.index <= end {
-			return fmt.Errorf("%w: of the backup and of the running keyspace, at revision %d", contents.ErrDiffers, s.Revision)
+			return fmt.Errorf("%w: of the backup and of the running keyspace, at revision %d",
+				contents.ErrDiffers, s.Revision)
 		}
 		return nil
 	}
 
-	// Load the base in place of the replayed state. That gives its hash, and the replay goes on
+	// Load the base in place of the replayed state. That gives its hash, and the replay continues
 	// from it.
 	if err := x.replayer.rebase(ctx, s, *p.base); err != nil {
 		return err
 	}
 	want, err := s.Sum()
 	if err == nil && got != want {
-		err = fmt.Errorf("%w: of the changes up to revision %d and of %s", contents.ErrDiffers, s.Revision, p.base.Object.Key)
+		err = fmt.Errorf("%w: of the changes up to revision %d and of %s",
+			contents.ErrDiffers, s.Revision, p.base.Object.Key)
 	}
 	if err == nil {
 		v.Compared++

@@ -26,14 +26,15 @@ const (
 	// maxOldPacks bounds the noncurrent packs whose indexes one search reads. Three busy nodes
 	// leave as many in two days.
 	maxOldPacks = 100_000
-	// clockAllowance is how far the clock that has dated a pack may be ahead of the one that has
-	// dated a deletion.
+	// clockAllowance is how far the clock that dated a pack may be ahead of the one that dated a
+	// deletion.
 	clockAllowance = time.Hour
 )
 
-// VersionQuery says whose data OldVersions looks for. It is exported for flotilla's own packages.
+// VersionQuery says whose data FindOldVersions looks for. It is exported for flotilla's own
+// packages.
 type VersionQuery struct {
-	// Names are those under which the backup has had the keyspaces.
+	// Names lists the names under which the backup stored the keyspaces.
 	Names []string
 	// Selects reports whether the group of that name is one of them.
 	Selects func(name string, group wire.GroupID) bool
@@ -48,7 +49,7 @@ type OldVersions struct {
 	Folders []string
 	// Unread says that the only ones found are packs which are old enough, but cannot be read.
 	Unread error
-	// Since is when the last of those that were found has ceased to be current, or zero.
+	// Since is when the last one found ceased to be current, or zero.
 	Since time.Time
 	// Days is how long after that a rule of the bucket expires them. It is 0 if no rule does, or
 	// if the rules cannot be read, which RulesError says.
@@ -57,7 +58,7 @@ type OldVersions struct {
 }
 
 // KeepsVersions reports whether the bucket may still have objects that were deleted. It needs no
-// rights beyond those of Purge. It is exported for flotilla's own packages.
+// rights beyond a purge's.
 func KeepsVersions(ctx context.Context, r *contents.Reader) (bool, error) {
 	versioner, canKeep := contents.WithoutRetries(r.Bucket).(storage.Versioner)
 	if !canKeep {
@@ -68,8 +69,6 @@ func KeepsVersions(ctx context.Context, r *contents.Reader) (bool, error) {
 
 // FindOldVersions looks for noncurrent versions with data of the keyspaces that q selects. An error
 // means that there may be some, and comes with a result for the whole backup.
-//
-// It is exported for flotilla's own packages.
 func FindOldVersions(ctx context.Context, r *contents.Reader, q VersionQuery) (OldVersions, error) {
 	versioner, canKeep := contents.WithoutRetries(r.Bucket).(storage.Versioner)
 	if !canKeep {
@@ -77,7 +76,7 @@ func FindOldVersions(ctx context.Context, r *contents.Reader, q VersionQuery) (O
 	}
 	s := versionSearch{VersionQuery: q, bucket: versioner, timeline: r.TimelineID}
 	err := s.searchFolders(ctx)
-	// The packs are costly to search, and have become noncurrent no later than the purge.
+	// The packs are costly to search, and became noncurrent no later than the purge.
 	if err == nil && len(s.folders) == 0 {
 		err = s.searchPacks(ctx)
 	}
@@ -99,7 +98,7 @@ func FindOldVersions(ctx context.Context, r *contents.Reader, q VersionQuery) (O
 	return found, err
 }
 
-// versionSearch is one call of OldVersions. The last three fields describe what it has found.
+// versionSearch is one call of FindOldVersions. The last three fields describe what it found.
 type versionSearch struct {
 	VersionQuery
 	bucket   storage.Versioner
@@ -185,7 +184,7 @@ func (s *versionSearch) listOldPacks(ctx context.Context) (packs []storage.Versi
 		case err != nil:
 			return nil, fmt.Errorf("list them: %w", err)
 		case !isPack:
-			// Somebody else has put it there.
+			// Somebody else put it there.
 		case s.isLater(v, clockAllowance):
 			return packs, nil // A pack's key begins with its time.
 		case len(packs) == maxOldPacks:

@@ -24,11 +24,11 @@ func catalogDiffFormat(l level.Level) uint64 { return l.Format("backup catalog d
 func AllowsCatalogDiffs(l level.Level) bool { return catalogDiffFormat(l) > 0 }
 
 // CatalogDiff is the content of a snapshot of group 0 with 0 < From < To. It says how to make the
-// catalog's snapshot file from that of an earlier catalog, its anchor. It treats both as bytes, so
-// it serves every table that a catalog has or will have.
+// catalog's snapshot file from the file of an earlier catalog, its anchor. It treats both as bytes,
+// so it serves every table that a catalog has or will have.
 type CatalogDiff struct {
 	Format uint64
-	// Anchor has the two objects in which the anchor is stored. Either is enough.
+	// Anchor holds the two objects in which the anchor is stored. Either is enough.
 	Anchor, Spare InventoryEntry
 	Edits         []Edit
 	// Sum is the SHA-256 of the result.
@@ -106,7 +106,7 @@ func DecodeCatalogDiff(content []byte) (d CatalogDiff, _ error) {
 	return d, nil
 }
 
-// Apply returns the snapshot file that d makes from that of its anchor.
+// Apply returns the snapshot file that d makes from its anchor's file.
 func (d CatalogDiff) Apply(anchor []byte) ([]byte, error) {
 	errMisfit := fmt.Errorf("%w: it does not fit the catalog that it builds on", ErrForeign)
 	var size uint64

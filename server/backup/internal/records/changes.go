@@ -12,8 +12,8 @@ import (
 )
 
 // Change is a command of a keyspace as the backup stores it, with a time in Unix milliseconds. A
-// section of KindChanges is a sequence of changes. The node that ships them smooths their times, so
-// a time may be later than the one that the leader wrote into the command.
+// section of KindChanges is a sequence of changes. The node that uploads them smooths their times,
+// so a time may be later than the one that the leader wrote into the command.
 type Change struct {
 	multiraft.Command
 	Time int64
@@ -30,8 +30,8 @@ func (c Change) LeaderTime() int64 {
 }
 
 // AppendChange appends the encoding of c to b: four varints (index, term, time and length of the
-// data), and then the data. The index and the time are stored as differences from those of
-// previous. For the first change of a section, previous is the zero change.
+// data), and then the data. The index and the time are stored as differences from previous. For the
+// first change of a section, previous is the zero change.
 func AppendChange(b []byte, c, previous Change) []byte {
 	b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(c.Index-previous.Index)), uint64(c.Term))
 	b = binary.AppendUvarint(binary.AppendVarint(b, c.Time-previous.Time), uint64(len(c.Data)))

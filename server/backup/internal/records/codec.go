@@ -7,7 +7,7 @@ import (
 	"flotilla/internal/format/record"
 )
 
-// Limits has the bounds that the tags of the records name. They are the same as in the catalog.
+// Limits holds the bounds that the tags of the records name. They are the same as in the catalog.
 var Limits = record.Limits{
 	"name":       63,
 	"text":       512,

@@ -28,7 +28,7 @@ type Extent struct {
 	// Name is the name that a keyspace had when its data was first uploaded. It is empty for
 	// other groups.
 	Name string `max:"name"`
-	// From and To are log indexes. Changes have the commands after From, up to To. A base or a
+	// From and To are log indexes. Changes contain the commands after From, up to To. A base or a
 	// snapshot is the state at To. Its From is 0, except for a CatalogDiff and its anchors. Those
 	// have the To of the whole catalog that they go back to.
 	From, To wire.Index
@@ -37,7 +37,7 @@ type Extent struct {
 	Revision int64
 	// First and Last are the times of the first and the last command, in Unix milliseconds. For a
 	// base or a snapshot, both are the time of that state. The exception is a group's first base,
-	// where First is the earliest time at which the group can have got its name. The spare of
+	// where First is the earliest time at which the group can have received its name. The spare of
 	// a catalog has a First that is one lower, which gives it a key of its own.
 	First, Last int64
 }

@@ -16,9 +16,9 @@ const MaxHeartbeatBytes = 1 << 10
 type Heartbeat struct {
 	// Token is random, and differs from beat to beat. It is empty if there is no such object.
 	Token string `max:"name"`
-	// Node has sent the beat.
+	// Node is the sender of the beat.
 	Node wire.NodeID
-	// Stopped says that the node has shut down cleanly after this beat, or the backup has left.
+	// Stopped says that the node shut down cleanly after this beat, or the backup left.
 	Stopped bool
 	// Timeline is the one to which the cluster uploads, in hexadecimal.
 	Timeline string `max:"name"`

@@ -23,12 +23,13 @@ var InventoryExtent = Extent{Kind: KindInventory}
 // InventoryFolder returns the folder of the inventory's parts.
 func InventoryFolder(timeline wire.ClusterID) string { return timeline.String() + "/inventory/" }
 
-// NewPartKey returns a key of the same form as that of a pack, so that PackTime recognizes it.
+// NewPartKey returns a key of the same form as a pack's, so that PackTime recognizes it.
 func NewPartKey(timeline wire.ClusterID) string {
-	return fmt.Sprintf("%s%013d-0-%s", InventoryFolder(timeline), time.Now().UnixMilli(), strings.ToLower(rand.Text()[:8]))
+	return fmt.Sprintf("%s%013d-0-%s",
+		InventoryFolder(timeline), time.Now().UnixMilli(), strings.ToLower(rand.Text()[:8]))
 }
 
-// InventoryPart is one object of the inventory. It has a seal or histories, and both only to
+// InventoryPart is one object of the inventory. It contains a seal or histories, and both only to
 // break the seal.
 type InventoryPart struct {
 	Seal      Seal
@@ -39,12 +40,12 @@ type InventoryPart struct {
 type InventoryHistory struct {
 	ID      HistoryID
 	Entries []InventoryEntry
-	// Disordered says that the history's times have gone backwards, which the entries may not show.
+	// Disordered says that the history's times went backwards, which the entries may not show.
 	Disordered bool
 }
 
-// InventoryEntry describes one object in the folder of a history. It has the fields of the object's
-// extent, from which its key can be computed, and its size.
+// InventoryEntry describes one object in the folder of a history. It records the fields of the
+// object's extent, from which its key can be computed, and its size.
 type InventoryEntry struct {
 	Kind                        Kind
 	From, To                    wire.Index
@@ -56,9 +57,9 @@ type InventoryEntry struct {
 // The order of writes that keeps the inventory complete does not hold in a copy of a running
 // backup. Tools copy objects in any order and over minutes, so a copy may have an old inventory
 // beside newer objects. Nothing in the content shows that, short of listing the folders. So a seal
-// has the stamp that the store has given the part (see storage.Stamps), which a copy of the part
-// does not get. The stamp is known only once the part is stored, so the seal follows in a part of
-// its own.
+// stores the stamp that the store gave the part (see storage.Stamps), which a copy of the part does
+// not get. The stamp is known only once the part is stored, so the seal follows in a part of its
+// own.
 type Seal struct {
 	// Part is the name of the sealed part in its folder. It is empty in a part that is no seal.
 	Part string `max:"name"`

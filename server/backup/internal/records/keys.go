@@ -12,7 +12,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// KindNames has the word that stands for each kind of object in its key.
+// KindNames holds the word that stands for each kind of object in its key.
 var KindNames = []string{
 	KindBase:     "base",
 	KindChanges:  "changes",
@@ -24,13 +24,13 @@ var KindNames = []string{
 // PacksFolder returns the folder of the packs.
 func PacksFolder(timeline wire.ClusterID) string { return timeline.String() + "/packs/" }
 
-// KeyspacesFolder returns the folder of a keyspace name, which has a subfolder for each group that
-// has had the name. For the empty name it returns the folder of all keyspaces.
+// KeyspacesFolder returns the folder of a keyspace name, which contains a subfolder for each group
+// that used the name. For the empty name it returns the folder of all keyspaces.
 func KeyspacesFolder(timeline wire.ClusterID, name string) string {
 	return path.Join(timeline.String(), "keyspaces", name) + "/"
 }
 
-// GroupsFolder returns the folder that has a subfolder for each group that is not a keyspace.
+// GroupsFolder returns the folder that contains a subfolder for each group that is not a keyspace.
 func GroupsFolder(timeline wire.ClusterID) string { return timeline.String() + "/groups/" }
 
 // SnapshotsFolder returns the folder of one group that is not a keyspace.
@@ -41,7 +41,8 @@ func SnapshotsFolder(timeline wire.ClusterID, id wire.GroupID) string {
 // WholeCatalogPrefix returns the beginning of the keys of the catalog to which the diffs with a
 // From go back.
 func WholeCatalogPrefix(timeline wire.ClusterID, from wire.Index) string {
-	return fmt.Sprintf("%s%s-%d-%d-", SnapshotsFolder(timeline, wire.MetadataGroup), KindNames[KindSnapshot], from, from)
+	folder := SnapshotsFolder(timeline, wire.MetadataGroup)
+	return fmt.Sprintf("%s%s-%d-%d-", folder, KindNames[KindSnapshot], from, from)
 }
 
 // Folder returns the folder of the history of a keyspace.
@@ -73,7 +74,7 @@ func PackTime(key string) (int64, bool) {
 	return ms, err == nil && len(parts) == 3
 }
 
-// PackNode returns the node that has uploaded a pack, or wire.NoNode if key is not that of a pack.
+// PackNode returns the node that uploaded a pack, or wire.NoNode if key does not belong to a pack.
 func PackNode(key string) wire.NodeID {
 	parts := strings.Split(path.Base(key), "-")
 	if len(parts) != 3 {
@@ -86,8 +87,8 @@ func PackNode(key string) wire.NodeID {
 // Key returns the key of the object that holds exactly e. The key spells out all of e, so a listing
 // alone shows what can be restored:
 //
-//	LIFE/keyspaces/NAME/GROUP/KIND-FROM-TO-REVISION-FIRST-LAST
-//	LIFE/groups/GROUP/KIND-FROM-TO-REVISION-FIRST-LAST
+//	TIMELINE/keyspaces/NAME/GROUP/KIND-FROM-TO-REVISION-FIRST-LAST
+//	TIMELINE/groups/GROUP/KIND-FROM-TO-REVISION-FIRST-LAST
 func (e Extent) Key(timeline wire.ClusterID) string {
 	folder := GroupsFolder(timeline)
 	if e.Name != "" {
@@ -106,8 +107,8 @@ func (e Extent) Key(timeline wire.ClusterID) string {
 	)
 }
 
-// ParseKey is the reverse of Extent.Key. It reports false for any other key, such as that of a file
-// which somebody has put there.
+// ParseKey is the reverse of Extent.Key. It reports false for any other key, such as the name of a
+// file that somebody put there.
 func ParseKey(timeline wire.ClusterID, key string) (e Extent, ok bool) {
 	folders := strings.Split(key, "/")
 	fields := strings.Split(folders[len(folders)-1], "-")
@@ -115,7 +116,7 @@ func ParseKey(timeline wire.ClusterID, key string) (e Extent, ok bool) {
 	if len(folders) < 4 || len(fields) != 6 || at <= 0 {
 		return e, false
 	}
-	// A keyspace's key has five parts, with the name as the third. That of another group has four.
+	// A keyspace's key has five parts, with the name as the third. Another group's key has four.
 	if len(folders) == 5 {
 		e.Name = folders[2]
 	}
@@ -139,9 +140,9 @@ func IntentsFolder(timeline wire.ClusterID) string { return timeline.String() + 
 // IntentKey returns the key of the intent that announces the upload of e. It spells out the extent
 // as the object's own key does, but with dots for the slashes:
 //
-//	LIFE/intents/NAME.GROUP.KIND-FROM-TO-REVISION-FIRST-LAST
+//	TIMELINE/intents/NAME.GROUP.KIND-FROM-TO-REVISION-FIRST-LAST
 //
-// The intents of a group that is not a keyspace lack NAME and its dot.
+// The intents of a group that is not a keyspace omit NAME and its dot.
 func (e Extent) IntentKey(timeline wire.ClusterID) string {
 	below := strings.TrimPrefix(e.Key(timeline), KeyspacesFolder(timeline, ""))
 	below = strings.TrimPrefix(below, GroupsFolder(timeline))

@@ -15,11 +15,11 @@ import (
 // names its last command in the clear, in a stanza of its age header. Decryption ignores a stanza
 // of an unknown type, so every release reads such a section.
 //
-// The stanza has no hash of the command, with which anybody could confirm a guess of a value.
+// The stanza contains no hash of the command, with which anybody could confirm a guess of a value.
 
 const (
 	// lastCommandStanza is the type of the stanza, and lastCommandFormat the beginning of a section
-	// that has one. It takes less than LastCommandBytes, which is less than any age header.
+	// that contains one. It takes less than LastCommandBytes, which is less than any age header.
 	lastCommandStanza = "flotilla-last"
 	lastCommandFormat = "age-encryption.org/v1\n-> " + lastCommandStanza + " %d %d %d\n"
 	LastCommandBytes  = 112
@@ -34,7 +34,7 @@ type CommandID struct {
 	Time int64
 }
 
-// stampingRecipient puts the stanza for a command before those of another recipient.
+// stampingRecipient puts the stanza for a command before another recipient's stanzas.
 type stampingRecipient struct {
 	age.Recipient
 	last CommandID

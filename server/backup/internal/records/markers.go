@@ -11,7 +11,7 @@ import (
 )
 
 // ForksFolder returns the folder in which a cluster stores a marker when it finds a fork. A fork
-// means that the timeline's folder holds a history that has diverged from the cluster's own.
+// means that the timeline's folder holds a history that diverged from the cluster's own.
 func ForksFolder(timeline wire.ClusterID) string { return timeline.String() + "/forks/" }
 
 // ForkKey returns the key of the marker of a fork that was found during a series.
@@ -32,7 +32,7 @@ func ReconciledKey(timeline wire.ClusterID, e epoch.Epoch) string {
 // LeftPrefix begins the name in a LeftKey. The rest is the name in the ReconciledKey of its epoch.
 const LeftPrefix = "left-"
 
-// LeftKey returns the key of the marker which says that the cluster has left timeline after the
+// LeftKey returns the key of the marker which says that the cluster left timeline after the
 // recovery of epoch e.
 func LeftKey(timeline wire.ClusterID, e epoch.Epoch) string {
 	return fmt.Sprint(RecoveriesFolder(timeline), LeftPrefix, uint64(e))
@@ -44,8 +44,8 @@ func MarkerEpoch(key string) uint64 {
 	return e
 }
 
-// SettledKey returns the key of the marker which says that the operator has dealt with what
-// recoveries have lost of timeline.
+// SettledKey returns the key of the marker which says that the operator dealt with what recoveries
+// lost of timeline.
 func SettledKey(timeline wire.ClusterID) string { return RecoveriesFolder(timeline) + "settled" }
 
 // GoneMarker says that a node was given up. LastPack is a time in Unix milliseconds. No pack that

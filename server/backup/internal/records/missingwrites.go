@@ -11,21 +11,21 @@ var missingWritesFormat = level.MinServing.Format("backup lacking")
 // MaxMissingWritesBytes bounds the object, which takes about 150 bytes for each entry.
 const MaxMissingWritesBytes = 64 << 20
 
-// MissingWrites says which writes of earlier timelines the cluster lacks
+// MissingWrites lists the writes of earlier timelines that are missing from the cluster
 // (server/backup/DESIGN.md#writes-left-behind). It is stored in the folder of the present timeline,
 // so that no other cluster changes it.
 //
-// Invariant: each group of a timeline in Covered has an entry, unless the cluster has its writes,
-// the operator has settled them, or they have left the bucket. No two entries have the same id.
+// Invariant: each group of a timeline in Covered has an entry, unless the cluster contains its
+// writes, the operator settled them, or they left the bucket. No two entries have the same id.
 type MissingWrites struct {
 	Covered []wire.ClusterID
 	Entries []MissingWritesEntry
 	// Kept lists the keyspaces that have been kept for good in this timeline. A later timeline
 	// learns from it that they still matter, although another keyspace may have their name.
 	Kept []wire.GroupID
-	// Visits are those of the former locations.
+	// Visits records the visits to the former locations.
 	Visits []Visit
-	// Settled has the entries that have ended. The record of another location may still have them.
+	// Settled holds the entries that ended. The record of another location may still have them.
 	Settled []MissingWritesEntryID
 }
 
@@ -34,18 +34,18 @@ type MissingWrites struct {
 type MissingWritesEntry struct {
 	Timeline wire.ClusterID
 	// End is the extent of a keyspace's last piece, with the highest revision of all its pieces.
-	// For any other group, End.To and Term are those of its last command (see CommandID).
+	// For any other group, End.To and Term belong to its last command (see CommandID).
 	End  Extent
 	Term wire.Term
-	// Confirmed says that the cluster was found to lack the writes, and Uncertain that this is only
-	// possible. Undecided says that this timeline has yet to judge that. Lacks and Undecided are
-	// both set in an entry that it has inherited.
+	// Confirmed says that the writes were found to be missing, and Uncertain that this is only
+	// possible. Undecided says that this timeline did not yet judge that. Confirmed and Undecided
+	// are both set in an entry that it inherited.
 	Confirmed, Uncertain, Undecided bool
 	// SameCluster says that the timeline has this cluster's id. Reverted says that it was left
 	// because it had gone further than the cluster's disks. Own says that the catalog remembers
-	// leaving it, and that no other history has used it since.
+	// leaving it, and that no other history used it since.
 	SameCluster, Reverted, Own bool
-	// Kept says that the keyspace was set aside for good, and Superseded that another has had its
+	// Kept says that the keyspace was set aside for good, and Superseded that another owned its
 	// name later.
 	Kept, Superseded bool
 	// Location and Endpoint are set if the timeline is not at the present location. Note is the key
@@ -53,7 +53,7 @@ type MissingWritesEntry struct {
 	Location, Endpoint, Note string
 }
 
-// MissingWritesEntryID identifies an entry, whichever record has it.
+// MissingWritesEntryID identifies an entry, whichever record contains it.
 type MissingWritesEntryID struct {
 	Timeline wire.ClusterID
 	End      Extent
@@ -68,7 +68,7 @@ func (e MissingWritesEntry) ID() MissingWritesEntryID {
 // IsOfWholeTimeline reports whether e names no group.
 func (e MissingWritesEntry) IsOfWholeTimeline() bool { return e.End == Extent{} }
 
-// Visit records how far the visit of one former location has come.
+// Visit records the progress of the visit to one former location.
 type Visit struct {
 	// Series identifies the catalog.FormerBackup.
 	Series uint64
@@ -85,7 +85,7 @@ type storedMissingWrites struct {
 	Record MissingWrites
 }
 
-// EarlierFolder has a timeline's Lacking and its moved notes.
+// EarlierFolder contains a timeline's MissingWrites and its moved notes.
 func EarlierFolder(timeline wire.ClusterID) string { return timeline.String() + "/earlier/" }
 
 // MissingWritesKey returns the key of a timeline's Lacking.

@@ -10,7 +10,7 @@ import (
 // movedFormat is the version of a MovedNote.
 var movedFormat = level.MinServing.Format("backup moved")
 
-// MovedNote says where the backup has gone on after the series Left.
+// MovedNote says where the backup continued after the series Left.
 type MovedNote struct {
 	// Format is set by Encode.
 	Format       uint64

@@ -114,7 +114,8 @@ func indexLength(trailer []byte, size int64) (int64, error) {
 	lengthFits := length > 0 && length <= min(size-int64(TrailerBytes), MaxIndexBytes)
 	switch {
 	case otherVersion:
-		return 0, fmt.Errorf("%w, or is of format %d, which needs a later version of flotilla", ErrDamaged, ending[versionAt])
+		return 0, fmt.Errorf("%w, or is of format %d, which needs a later version of flotilla",
+			ErrDamaged, ending[versionAt])
 	case ending != magic || !lengthFits:
 		return 0, fmt.Errorf("%w, or is truncated, or is not a backup object", ErrDamaged)
 	}
@@ -157,7 +158,7 @@ func (w *watchedReader) Read(b []byte) (int, error) {
 }
 
 // DecodeSection decrypts and decompresses the section s, and passes its content to the function
-// use. The checksum can be verified only after that. So whatever use has done is valid only if
+// use. The checksum can be verified only after that. So whatever use produced is valid only if
 // DecodeSection returns nil. A failed checksum is reported in preference to an error from use,
 // because the damage may have caused that error.
 func DecodeSection(s Section, stored io.Reader, identities []age.Identity, use func(io.Reader) error) error {
@@ -179,7 +180,7 @@ func DecodeSection(s Section, stored io.Reader, identities []age.Identity, use f
 	return err
 }
 
-// decoders has the idle decoders of zstd.
+// decoders holds the idle decoders of zstd.
 var decoders sync.Pool
 
 func decode(r io.Reader, encrypted bool, identities []age.Identity, use func(io.Reader) error) (err error) {

@@ -19,16 +19,16 @@ import (
 //   - For a section with the commands of the entries 101 to 200, it is entry 100.
 //   - For a base that was taken at entry 100, it is entry 100 too.
 //
-// A restore compares a section's parent hash with the hash at the end of what it has read before.
+// A restore compares a section's parent hash with the hash at the end of what it read before.
 //
 // The hash covers the command's index, term and data, and the data includes a timestamp. So two
 // histories have equal hashes only before they diverge. The zero hash means unknown. It occurs if
-// the entry has no command, if the entry had already been removed from the log, or if version 0.3
-// wrote the section.
+// the entry contains no command, if the entry had already been removed from the log, or if version
+// 0.3 wrote the section.
 //
-// A snapshot of the catalog continues no commands. In place of a hash it has the index of the
-// catalog that was saved before it. That of any other group has the index and the term of its last
-// command.
+// A snapshot of the catalog continues no commands. In place of a hash it stores the index of the
+// catalog that was saved before it. A snapshot of any other group stores the index and the term of
+// its last command.
 type ParentHash [16]byte
 
 // parentHashHeader begins a skippable zstd frame that holds a parent hash. It consists of the magic

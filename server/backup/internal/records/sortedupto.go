@@ -9,20 +9,21 @@ import (
 	"flotilla/raft/wire"
 )
 
-// SortedUpToHeadBytes is the size of the start of a stored floor, which is all that a node reads
+// SortedUpToHeadBytes is the size of the start of a stored mark, which is all that a node reads
 // after an upload: the time Announced, and eight bytes of that time's SHA-256.
 const SortedUpToHeadBytes = 16
 
-// SortedUpTo says from where on the packs must be listed. Every pack that counts as shipped is
+// SortedUpTo says from where on the packs must be listed. Every pack that counts as uploaded is
 // sorted, or has a time from Sorted on. Announced is the time to which the coordinator may raise
 // Sorted.
 //
-// The zero floor stands for one that is missing or unreadable, and hides nothing.
+// The zero mark stands for one that is missing or unreadable, and hides nothing.
 type SortedUpTo struct {
 	// Announced and Sorted are in Unix milliseconds. Sorted is never the later one.
 	Announced, Sorted int64
 	// Ends says how far the folders of the keyspaces reached when Sorted was stored. A copy of the
-	// backup may have the floor but lack some of those objects, and then needs the packs after all.
+	// backup may contain the mark but miss some of those objects, and then needs the packs after
+	// all.
 	Ends []SortedEnd
 }
 
@@ -34,13 +35,13 @@ type SortedEnd struct {
 	Until int64
 }
 
-// storedSortedUpTo is the content of the floor's object, between its head and its SHA-256.
+// storedSortedUpTo is the content of the mark's object, between its head and its SHA-256.
 type storedSortedUpTo struct {
 	Timeline   wire.ClusterID
 	SortedUpTo SortedUpTo
 }
 
-// SortedUpToKey returns the key of the floor. That one object is overwritten, so that reading it
+// SortedUpToKey returns the key of the mark. That one object is overwritten, so that reading it
 // takes no listing.
 func SortedUpToKey(timeline wire.ClusterID) string { return timeline.String() + "/digests/packs" }
 
@@ -50,12 +51,12 @@ func sortedUpToHead(announced int64) []byte {
 	return append(head, sum[:SortedUpToHeadBytes-len(head)]...)
 }
 
-// Encode returns the floor's object in the folder of timeline.
+// Encode returns the mark's object in the folder of timeline.
 func (f SortedUpTo) Encode(timeline wire.ClusterID) []byte {
 	return withChecksum(slices.Concat(sortedUpToHead(f.Announced), codec.Marshal(&storedSortedUpTo{timeline, f})))
 }
 
-// DecodeSortedUpTo is the reverse of Encode. It returns the zero floor if the object is damaged, or
+// DecodeSortedUpTo is the reverse of Encode. It returns the zero mark if the object is damaged, or
 // belongs to another timeline.
 func DecodeSortedUpTo(object []byte, timeline wire.ClusterID) SortedUpTo {
 	content, isIntact := withoutChecksum(object)
@@ -69,7 +70,7 @@ func DecodeSortedUpTo(object []byte, timeline wire.ClusterID) SortedUpTo {
 	return stored.SortedUpTo
 }
 
-// DecodeAnnounced returns the time Announced from the head of a floor, or 0 if that is damaged.
+// DecodeAnnounced returns the time Announced from the head of a mark, or 0 if that is damaged.
 func DecodeAnnounced(head []byte) int64 {
 	if len(head) < SortedUpToHeadBytes {
 		return 0

@@ -12,10 +12,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ClustersFolder has an object for each timeline, which holds the name of its cluster.
+// ClustersFolder contains an object for each timeline, which holds the name of its cluster.
 const ClustersFolder = "clusters/"
 
-// TimelinesFolder has an object for each SeriesEntry.
+// TimelinesFolder contains an object for each SeriesEntry.
 const TimelinesFolder = "lives/"
 
 // ClusterKey returns the key of the marker which says that a timeline exists.
@@ -66,14 +66,15 @@ func NewTimelineID() (id wire.ClusterID) {
 }
 
 // RecoveryCounterByte is the position of a counter in the id of a timeline. When a recovery begins
-// a timeline, it derives the new id from that of the previous timeline:
+// a timeline, it derives the new id from the previous timeline's:
 //
 //	bytes 0 to 6   random
 //	byte 7         the predecessor's counter plus one
 //	the rest       the same as in the predecessor
 //
-// So the ids alone show which lives came before which. Nothing has to be stored for that, which
-// matters while the bucket is down, and at an upgrade level whose catalog has no field for it.
+// So the ids alone show which timelines came before which. Nothing needs to be stored for that,
+// which matters while the bucket is down, and at an upgrade level whose catalog has no field for
+// it.
 const RecoveryCounterByte = 7
 
 // NextTimelineID returns the id of a timeline that follows another.
@@ -84,15 +85,14 @@ func NextTimelineID(earlier wire.ClusterID) wire.ClusterID {
 	return id
 }
 
-// DescendsFrom reports whether the timeline later has arisen from earlier by one or more
-// recoveries.
+// DescendsFrom reports whether the timeline later arose from earlier by one or more recoveries.
 func DescendsFrom(later, earlier wire.ClusterID) bool {
 	isRelated := bytes.Equal(earlier[RecoveryCounterByte+1:], later[RecoveryCounterByte+1:])
 	return isRelated && RecoveriesBetween(earlier, later) > 0
 }
 
-// RecoveriesBetween returns the number of recoveries between two related lives. The int8 keeps it
-// right when the counter wraps.
+// RecoveriesBetween returns the number of recoveries between two related timelines. The int8 keeps
+// it right when the counter wraps.
 func RecoveriesBetween(earlier, later wire.ClusterID) int8 {
 	return int8(later[RecoveryCounterByte] - earlier[RecoveryCounterByte])
 }

@@ -28,8 +28,8 @@ type Watermark struct {
 }
 
 // storedWatermarks is the content of an object of watermarks. The object ends with the SHA-256 of
-// this content. Format is always 1. Life is the id of the history of the cluster that the folder
-// belongs to. Reaches is the list of watermarks.
+// this content. Format is always 1. Timeline is the id of the history of the cluster that the
+// folder belongs to. Reaches is the list of watermarks.
 type storedWatermarks struct {
 	Format   uint8
 	Timeline wire.ClusterID

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// ErrArchived says that an object is listed, but cannot be read until somebody has the server
+// ErrArchived says that an object is listed, but cannot be read until somebody asks the server to
 // restore it, which takes hours.
 var ErrArchived = errors.New("it is archived: restore it in the bucket first, as with `aws s3api restore-object`")
 

@@ -5,9 +5,9 @@ import (
 	"sync"
 )
 
-// A stamp is what the store itself knows of one stored object, such as when it has received it.
-// Copying tools cannot set that. So the stamp tells the object that was written from any copy of
-// it, even from one under the same key in the same location.
+// A stamp is what the store itself knows of one stored object, such as when it received it. Copying
+// tools cannot set that. So the stamp tells the object that was written from any copy of it, even
+// from one under the same key in the same location.
 
 // Stamps collects the stamps of the objects that are read. It is safe for concurrent use.
 type Stamps struct{ byKey sync.Map }

@@ -5,9 +5,9 @@ package storage
 
 import "errors"
 
-// ErrThrottled says that the server has asked for fewer requests for so long that a call has given
-// up. Another kind of request would not help.
+// ErrThrottled says that the server asked for fewer requests for so long that a call gave up.
+// Another kind of request would not help.
 var ErrThrottled = errors.New("the bucket throttles requests")
 
-// ErrEmpty says that a directory has nothing in it. Its text follows the words "DIRECTORY is".
+// ErrEmpty says that a directory contains nothing in it. Its text follows the words "DIRECTORY is".
 var ErrEmpty = errors.New("empty: it has no backup, or its volume is not mounted")

@@ -11,7 +11,7 @@ import (
 type Version struct {
 	Key, ID string
 	Size    int64
-	// Since is when it has ceased to be current. It is zero if the server does not tell.
+	// Since is when it ceased to be current. It is zero if the server does not tell.
 	Since time.Time
 }
 

@@ -33,6 +33,7 @@ type State struct {
 	// is set.
 	Absence *Absence
 
+	// replayed is nil in a State that no Reader made.
 	replayed *read.State
 }
 
@@ -66,7 +67,12 @@ func (s *State) TakesNoWrites() bool { return s.replayed.TakesNoWrites() }
 // PrecedesRecovery reports whether a recovery closely follows the time that selected the state.
 // That recovery may have lost writes from before that time. It is exported for flotilla's own
 // packages.
-func (s *State) PrecedesRecovery() bool { return s.replayed.PrecedesRecovery() }
+func (s *State) PrecedesRecovery() bool { return s.replayed != nil && s.replayed.PrecedesRecovery() }
 
 // Close removes the temporary directory.
-func (s *State) Close() error { return s.replayed.Close() }
+func (s *State) Close() error {
+	if s.replayed == nil {
+		return nil
+	}
+	return s.replayed.Close()
+}

@@ -18,7 +18,8 @@ var worksForKeyspaces = []string{
 // mayStartUnguarded has the functions that start a goroutine or a timer without a guard.
 var mayStartUnguarded = []string{
 	// These only wait, cancel, count or free.
-	"repair.Repairer.serveState", "local.Node.WhileFollowed", "contents.download.try",
+	"repair.Repairer.serveState", "local.Node.WhileFollowed",
+	"contents.download.readOnce", "contents.download.openAndRead",
 	"local.Node.Abandon", "local.ListingJobs[T].park", "contents.IndexCache.KeepIndexes", "keyspaces.askUntil",
 	"keyspaces.tempFiles.store", "etcd.conn.disconnectAt", "etcd.call.recvRequest",
 	"etcd.grpcReceiver.recvFrom", "etcd.conn.disconnectIfStarving", "etcd.conn.scheduleMove",

@@ -144,12 +144,12 @@ func TestFollowerShipsWhatTheLeadersLogLacks(t *testing.T) {
 		c.setBucketUp(false)
 		first := c.apply(g, put("k", "1", 0))
 		// node 1 keeps no log for the backup, like one that is rebuilt from a snapshot
-		s.Positions.SetPendingBase(g, 1<<30, true)
+		s.Positions.SetUploadingBase(g, 1<<30, true)
 		for range 16 {
 			c.apply(g, put("k", strings.Repeat("v", 32<<10), 0))
 		}
 
-		s.Positions.SetPendingBase(g, 0, false)
+		s.Positions.SetUploadingBase(g, 0, false)
 		at, _, _ := s.Positions.Position(g)
 		_, _, err := s.Host.Group(g).Commands(at.Index, at.Index+1, 1)
 		if !errors.Is(err, flotilla.ErrCompacted) {

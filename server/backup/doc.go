@@ -20,7 +20,8 @@
 // sorts the sections of many packs into the folders of their keyspaces. It needs no private key for
 // that.
 //
-// Objects never change. Sections may overlap, because a new leader can ship again what the old one
+// An object that is made of sections never changes, but some small records are overwritten.
+// Sections may overlap, because a new leader can ship again what the old one
 // shipped; they agree where they do.
 //
 // A timeline is one history of a cluster. A revert of all disks or a recovery can begin another,

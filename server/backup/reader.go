@@ -115,7 +115,8 @@ func (r *Reader) LastWritten(ctx context.Context, name string) (_ Written, found
 // Restore rebuilds the keyspace with the given name as it was at the moment m. It verifies all data
 // that it uses. If an object cannot be used, it tries others that lead to the same state. It fails
 // if m is a time, and a wrong clock makes it uncertain which state that time means. Errors are
-// ErrNoMoment, *ObjectError, *MillisecondError, ErrScratch, and the bucket's errors.
+// ErrNoMoment, *ObjectError, *MillisecondError, ErrScratch, the bucket's errors, and the error of
+// catalog.CheckKeyspaceName for an invalid name.
 func (r *Reader) Restore(ctx context.Context, name string, m Moment) (*State, error) {
 	return r.RestoreNamesake(ctx, name, 0, m)
 }

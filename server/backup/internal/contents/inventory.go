@@ -81,6 +81,10 @@ func NewInventory() *Inventory {
 	}
 }
 
+// TrimmedCopy returns a copy of v, from which histories can be removed without changing v. If v is
+// complete, the copy is trimmed (see Trim).
+func (v *Inventory) TrimmedCopy() *Inventory { return v.With(nil) }
+
 // Add records the pieces that are objects in the folder of a group. It skips sections of packs, and
 // the markers of records.KindBegan.
 func (v *Inventory) Add(pieces ...Piece) {
@@ -370,7 +374,8 @@ func (r *Reader) readParts(ctx context.Context, parts []bucket.Object) (*Invento
 	if err := cmp.Or(err, cmp.Or(faults...)); err != nil {
 		return v, err
 	}
-	v.Complete, v.sealBroken = isSealed(parts, seals, stamps)
+	state := checkSeals(parts, seals, stamps)
+	v.Complete, v.sealBroken = state == sealsIntact, state == sealsBroken
 	v.rolledBack = v.Complete && isMissingLastPart(parts, lastPart)
 	v.Complete = v.Complete && !v.rolledBack
 	return v, nil

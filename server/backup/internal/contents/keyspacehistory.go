@@ -107,8 +107,9 @@ func (history *History) OfKind(k records.Kind) []Piece {
 // Moment is the point to which a keyspace is restored. The zero value stands for the latest state
 // in the backup.
 type Moment struct {
-	// Time selects the state after the last command that was applied by then, according to the
-	// clock of the keyspace's leader.
+	// Time selects the state after the last command that is dated at or before it. A command is
+	// normally dated when the leader proposed it, by the leader's clock. If the shipping replica
+	// applied it earlier by its own clock, or the leader gave it no time, that time counts instead.
 	Time time.Time
 	// Revision selects the state right after the command that created this revision. It is used
 	// only if Time is zero.

@@ -46,16 +46,18 @@ type outage struct {
 	backoff time.Duration
 }
 
-// shouldRetry records the failure err, and reports whether to try again. If so, it sleeps first. A
-// refusal of permission is not retried.
-func (o *outage) shouldRetry(ctx context.Context, err error) bool {
+// waitForRetry records the failure err, sleeps for the next backoff, and returns true. It returns
+// false if the caller should give up: permission was refused, the outage lasted OutageTimeout, or
+// ctx ended.
+func (o *outage) waitForRetry(ctx context.Context, err error) bool {
 	if o.since.IsZero() {
 		o.since = time.Now()
 	}
 	o.backoff = min(max(2*o.backoff, minBackoff), maxBackoff)
-	return !errors.Is(err, fs.ErrPermission) &&
-		time.Since(o.since) < OutageTimeout &&
-		syncutil.Sleep(ctx, o.backoff) == nil
+	if errors.Is(err, fs.ErrPermission) || time.Since(o.since) >= OutageTimeout {
+		return false
+	}
+	return syncutil.Sleep(ctx, o.backoff) == nil
 }
 
 // Get returns a reader of exactly length bytes. Its errors are bucket.ErrMissing, ErrUndelivered,
@@ -72,7 +74,7 @@ type download struct {
 	key         string
 	offset, end int64
 	err         error
-	// body and cancel belong to the request under way. cancel is nil without one.
+	// body and cancel belong to the request under way. Both are nil between requests.
 	body   io.ReadCloser
 	cancel context.CancelFunc
 }
@@ -84,7 +86,7 @@ func (d *download) Read(b []byte) (int, error) {
 	}
 	var failing outage
 	for d.err == nil {
-		n, err := d.try(b[:min(int64(len(b)), d.end-d.offset)])
+		n, err := d.readOnce(b[:min(int64(len(b)), d.end-d.offset)])
 		d.offset += int64(n)
 		if err != nil {
 			_ = d.Close() // Closing a download cannot lose data.
@@ -107,7 +109,7 @@ func (d *download) backOffOrGiveUp(failing *outage, err error) error {
 	case errors.Is(err, storage.ErrArchived):
 		// The object is in cold storage. Getting it back takes hours, so do not retry.
 		return fmt.Errorf("%w: %w", ErrUndelivered, err)
-	case failing.shouldRetry(d.ctx, err):
+	case failing.waitForRetry(d.ctx, err):
 		return nil
 	case d.ctx.Err() != nil:
 		return fmt.Errorf("%w (%v)", d.ctx.Err(), err)
@@ -119,24 +121,32 @@ func (d *download) backOffOrGiveUp(failing *outage, err error) error {
 	return fmt.Errorf("%w: %v", ErrUndelivered, err)
 }
 
-// try reads once, from a new request if none is under way.
-func (d *download) try(b []byte) (n int, err error) {
-	ctx, fresh := d.ctx, d.cancel == nil
-	if fresh {
-		ctx, d.cancel = context.WithCancel(ctx)
+// readOnce reads from the request under way, or else from a new one. It cancels the request if the
+// call takes longer than StallTimeout.
+func (d *download) readOnce(b []byte) (int, error) {
+	if d.body == nil {
+		return d.openAndRead(b)
 	}
-	// Cancel the request if this call takes longer than StallTimeout.
 	defer time.AfterFunc(StallTimeout, d.cancel).Stop()
-	if fresh {
-		d.body, err = d.from.Get(ctx, d.key, d.offset, d.end-d.offset)
-		if err != nil {
-			return 0, err
-		}
+	return d.body.Read(b)
+}
+
+// openAndRead requests the remaining bytes, and reads the first of them. Both steps share one
+// StallTimeout. After an error the caller must call Close.
+func (d *download) openAndRead(b []byte) (int, error) {
+	ctx, cancel := context.WithCancel(d.ctx)
+	d.cancel = cancel
+	defer time.AfterFunc(StallTimeout, cancel).Stop()
+	body, err := d.from.Get(ctx, d.key, d.offset, d.end-d.offset)
+	if err != nil {
+		return 0, err
 	}
-	n, err = d.body.Read(b)
-	// A new request brought no byte, so the object is shorter than the listing said.
-	if fresh && n == 0 && err == io.EOF {
-		err = fmt.Errorf("%w of the size that was listed", bucket.ErrMissing)
+	d.body = body
+
+	n, err := body.Read(b)
+	if n == 0 && err == io.EOF {
+		// A new request brought no byte, so the object is shorter than the listing said.
+		return 0, fmt.Errorf("%w of the size that was listed", bucket.ErrMissing)
 	}
 	return n, err
 }
@@ -153,39 +163,48 @@ func (d *download) Close() (err error) {
 	return err
 }
 
-// List lists the objects below folder, and starts over if the listing fails. It yields the objects
-// of each subfolder only when it contains them all, so that the next try can skip the subfolders
-// that were already yielded.
+// List lists the objects below folder, and starts over if the listing fails. It holds back the
+// objects of a subfolder until it has received all of them. A later try can then skip the
+// subfolders that were already yielded, and the caller sees no object twice.
 func (b RetryingBucket) List(ctx context.Context, folder string) iter.Seq2[bucket.Object, error] {
 	return func(yield func(bucket.Object, error) bool) {
-		var failing outage
-		// yieldedIn holds the number of the try in which each folder was yielded. Within one try a
-		// folder can come up twice, as "a" does in the listing a/1, a/b/2, a/c. It must then not be
-		// skipped.
-		yieldedIn := map[string]int{}
-		for try := 0; ; try++ {
-			listing := withProgress(ctx, b.Bucket.List(ctx, folder))
-			err := eachFolder(listing, func(name string, objects []bucket.Object) bool {
-				if in, yielded := yieldedIn[name]; yielded && in < try {
-					return true
-				}
-				yieldedIn[name], failing = try, outage{}
-				for _, o := range objects {
-					if !yield(o, nil) {
-						return false
-					}
-				}
-				return true
-			})
+		l := retriedListing{yield: yield, yieldedIn: map[string]int{}}
+		for ; ; l.try++ {
+			err := eachFolder(withProgress(ctx, b.Bucket.List(ctx, folder)), l.yieldFolder)
 			if err == nil {
 				return
 			}
-			if !failing.shouldRetry(ctx, err) {
+			if !l.failing.waitForRetry(ctx, err) {
 				yield(bucket.Object{}, err)
 				return
 			}
 		}
 	}
+}
+
+// retriedListing is what one call of List remembers from try to try.
+type retriedListing struct {
+	yield   func(bucket.Object, error) bool
+	failing outage
+	// try numbers the present try, and yieldedIn holds the try in which each folder was yielded.
+	try       int
+	yieldedIn map[string]int
+}
+
+// yieldFolder passes the objects of a folder to the caller of List, unless an earlier try did. It
+// returns false if the caller wants no more.
+func (l *retriedListing) yieldFolder(folder string, objects []bucket.Object) bool {
+	if try, yielded := l.yieldedIn[folder]; yielded && try < l.try {
+		return true
+	}
+	l.yieldedIn[folder] = l.try
+	l.failing = outage{} // This is progress, so the backoff and OutageTimeout begin anew.
+	for _, o := range objects {
+		if !l.yield(o, nil) {
+			return false
+		}
+	}
+	return true
 }
 
 // withProgress returns listing unchanged, but reports each object to the progress callback in ctx,

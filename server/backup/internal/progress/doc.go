@@ -21,6 +21,7 @@
 //
 //	file.go      storing the positions over a restart
 //	gossip.go    exchanging positions with the other nodes
+//	position.go  Position and AppliedPoint
 //	positions.go Positions, and the present series
 //	rekey.go     beginning a series in the same folder, without a gap
 //	tracker.go   the positions and the backlogs in memory

@@ -4,10 +4,8 @@ import (
 	"maps"
 	"slices"
 	"sync"
-	"time"
 
 	"flotilla"
-	"flotilla/server/backup/internal/contents"
 	"flotilla/server/backup/internal/local"
 )
 
@@ -20,50 +18,12 @@ const (
 	maxAppliedPoints = 1024
 )
 
-// Position says how far one group is backed up. It is sent between nodes, so the order of its
-// fields must not change.
-type Position struct {
-	Group flotilla.GroupID
-	// Name is the name under which a keyspace is stored in the backup. It is empty for a group that
-	// is not a keyspace.
-	Name string `max:"name"`
-	// Index is the last log index that is in the backup, and Revision the keyspace's
-	// revision there.
-	Index    flotilla.Index
-	Revision int64
-	// Shipped is when the backup reached Index, and BaseAt is the time of its newest base. Both are
-	// in Unix milliseconds.
-	Shipped, BaseAt int64
-	// SinceBase is the size of the commands after that base.
-	SinceBase int64
-}
-
-// SnapshotOlderThan reports whether the group's last snapshot is at least age old. It also reports
-// true if the snapshot's time lies in the future, and so cannot be trusted.
+// tracker stores how far every group is shipped (its position), and what each local replica applied
+// since then (its backlog). The shipper reads both in each round, its periodic pass over the groups
+// that may have something to upload.
 //
-// BaseAt and Shipped both hold the time of that snapshot. But BaseAt never decreases, so it stays
-// in the future after a clock was ahead. Shipped is used then.
-func (p Position) SnapshotOlderThan(age time.Duration) bool {
-	last, now := p.BaseAt, time.Now().UnixMilli()
-	if contents.IsFuture(last, now) {
-		last = p.Shipped
-	}
-	return contents.IsFuture(last, now) || now-last >= age.Milliseconds()
-}
-
-// IsMissingBase reports whether the keyspace still needs its first base of the present series.
-func (p Position) IsMissingBase() bool { return p.BaseAt == 0 }
-
-// AppliedPoint records when a run of commands was applied. The run begins after the previous point
-// and ends at Index. It was applied between the times First and Last, in Unix milliseconds, and
-// left the keyspace at Revision.
-type AppliedPoint struct {
-	Index       flotilla.Index
-	Revision    int64
-	First, Last int64
-}
-
-// tracker stores the position of every group, and the backlog of each local replica.
+// Positions belong to one series, which is a run of the backup with one location and one set of
+// keys. A series begins with a base, a full copy, of every keyspace.
 //
 // Invariants:
 //   - Within a series, a position never moves backwards.
@@ -74,16 +34,28 @@ type tracker struct {
 	// ofSeries is the series to which the positions belong, or 0 while there is no backup.
 	ofSeries  uint64
 	positions map[flotilla.GroupID]Position
-	// backlogs contains the pending groups.
+	// backlogs contains the pending groups, which are the ones that the next round checks.
 	backlogs map[flotilla.GroupID]*backlog
 	counts   trackerVersion
 }
 
-// trackerVersion counts the changes of a tracker's positions. beginnings counts only those that
-// give a group its first position, or the first under another name.
-type trackerVersion struct{ changes, beginnings uint64 }
+// trackerVersion tells Positions.Store whether the positions must be written to disk, and how soon.
+type trackerVersion struct {
+	// changes counts all changes of the positions.
+	changes uint64
+	// beginnings counts the changes that give a group its first position, or the first under
+	// another name. These are written at once, because losing one in a crash would leave a gap in
+	// the backup. Losing any other change only ships some commands twice.
+	beginnings uint64
+}
 
-// backlog describes the commands that a replica applied after its group's position.
+// backlog describes the commands that a replica applied after its group's position. A group is in
+// one of these states:
+//   - Idle: it has no backlog, and rounds skip it. Applied, MarkPending and TakeOver create one.
+//   - Behind: appliedPoints lists unshipped commands, or the group may need a base or a snapshot.
+//   - Caught up: a new position covered all applied points. The next command puts it behind again.
+//
+// A round that finds nothing to ship makes the group idle (MarkIdle).
 type backlog struct {
 	// since is when the oldest unshipped command was applied, or when the replica was found to need
 	// a base.
@@ -92,10 +64,10 @@ type backlog struct {
 	// caughtUp says that everything is shipped. since is then out of date, and the next applied
 	// command sets it.
 	caughtUp bool
-	// pendingBase is the index of a base that is being uploaded and will become the position. It is
-	// valid if hasPendingBase is set. The log after that index must be kept meanwhile.
-	pendingBase    flotilla.Index
-	hasPendingBase bool
+	// isUploadingBase says that a base at baseIndex is being uploaded, and will become the
+	// position. The log after that index must be kept meanwhile, so the group cannot become idle.
+	isUploadingBase bool
+	baseIndex       flotilla.Index
 	// askedAt is when the leader last asked this replica to ship in its stead.
 	askedAt int64
 }
@@ -279,7 +251,7 @@ func (t *tracker) MarkIdle(g flotilla.GroupID, index flotilla.Index) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	b := t.backlogs[g]
-	if b == nil || b.hasPendingBase {
+	if b == nil || b.isUploadingBase {
 		return
 	}
 	if n := len(b.appliedPoints); n == 0 || b.appliedPoints[n-1].Index <= index {
@@ -294,12 +266,12 @@ func (t *tracker) Forget(gone func(flotilla.GroupID) bool) {
 	maps.DeleteFunc(t.positions, func(g flotilla.GroupID, _ Position) bool { return gone(g) })
 }
 
-// SetPendingBase records the start of the upload of a base at index, or its end if on is false.
-func (t *tracker) SetPendingBase(g flotilla.GroupID, index flotilla.Index, on bool) {
+// SetUploadingBase records the start of the upload of a base at index, or its end if on is false.
+func (t *tracker) SetUploadingBase(g flotilla.GroupID, index flotilla.Index, on bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if b := t.backlogs[g]; b != nil {
-		b.pendingBase, b.hasPendingBase = index, on
+		b.baseIndex, b.isUploadingBase = index, on
 	}
 }
 
@@ -309,8 +281,8 @@ func (t *tracker) SetPendingBase(g flotilla.GroupID, index flotilla.Index, on bo
 func (t *tracker) NeededAfter(g flotilla.GroupID) (flotilla.Index, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if b := t.backlogs[g]; b != nil && b.hasPendingBase {
-		return b.pendingBase, true
+	if b := t.backlogs[g]; b != nil && b.isUploadingBase {
+		return b.baseIndex, true
 	}
 	p, known := t.positions[g]
 	return p.Index, known && p.Name != ""

@@ -66,7 +66,7 @@ func (x *Purger) Purge(ctx context.Context) (done Purged, _ error) {
 		if len(found.keys)+len(found.packs) == 0 {
 			return done, cmp.Or(
 				x.dropRecords(ctx),
-				x.dropSortedUpToWith(ctx),
+				x.dropSortedUpToMark(ctx),
 				bucket.RemoveInterrupted(ctx, x.reader.URL),
 				x.reader.UnreadableSince(0),
 			)

@@ -12,7 +12,13 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// dropRecords removes the purged groups from the records of what the backup should hold.
+// Three records say what the backup should contain. A purge removes its groups from each, or else
+// readers would report the purged data as lost:
+//   - The inventory lists the objects that the newest state of each group needs.
+//   - The watermarks say how far each keyspace was once uploaded.
+//   - The sorted-up-to mark says up to when the packs are sorted, and where keyspaces ended then.
+
+// dropRecords removes the purged groups from the inventory and the watermarks.
 func (x *Purger) dropRecords(ctx context.Context) error {
 	return errors.Join(x.dropFromInventory(ctx), x.dropFromWatermarks(ctx))
 }
@@ -21,12 +27,13 @@ func (x *Purger) dropRecords(ctx context.Context) error {
 // audit, because only the current timeline is audited.
 func (x *Purger) dropFromInventory(ctx context.Context) error {
 	v, err := x.reader.ReadInventory(ctx)
-	// The readable parts of an unusable inventory would show the purged keyspaces as lost.
+	// Rewrite even an unusable inventory. Readers still consult its readable parts, which would
+	// show the purged keyspaces as lost.
 	if err != nil && !errors.Is(err, contents.ErrInventoryUnusable) {
 		return err
 	}
 
-	rest := v.With(nil)
+	rest := v.TrimmedCopy() // The reader caches v, so it must not change.
 	maps.DeleteFunc(rest.Entries, func(id records.HistoryID, _ []records.InventoryEntry) bool {
 		return slices.Contains(x.groups, id.Group)
 	})
@@ -72,12 +79,17 @@ func (x *Purger) dropFromWatermarks(ctx context.Context) error {
 	})
 }
 
-// dropSortedUpToWith deletes the sorted-up-to mark if it names one of the purged groups. Storing it
-// without them could undo what a coordinator just announced. The next sorting stores another.
-func (x *Purger) dropSortedUpToWith(ctx context.Context) error {
+// dropSortedUpToMark deletes the sorted-up-to mark if it names one of the purged groups. Without a
+// mark, readers merely list all packs until the next sorting stores a new one.
+//
+// It does not rewrite the mark. The coordinator also uses that object to announce a time to the
+// uploading nodes (see contents/sortedupto.go), and a rewrite could put an older time back.
+func (x *Purger) dropSortedUpToMark(ctx context.Context) error {
+	b, timeline := x.reader.Bucket, x.reader.TimelineID
+	mark := contents.ReadSortedUpTo(ctx, b, timeline)
 	isPurged := func(end records.SortedEnd) bool { return slices.Contains(x.groups, end.ID.Group) }
-	if !slices.ContainsFunc(contents.ReadSortedUpTo(ctx, x.reader.Bucket, x.reader.TimelineID).Ends, isPurged) {
+	if !slices.ContainsFunc(mark.Ends, isPurged) {
 		return nil
 	}
-	return x.reader.Bucket.Delete(ctx, []string{records.SortedUpToKey(x.reader.TimelineID)})
+	return b.Delete(ctx, []string{records.SortedUpToKey(timeline)})
 }

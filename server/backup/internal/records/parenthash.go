@@ -10,11 +10,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ParentHash identifies the history that a part of a backup continues. Two diverging histories of a
-// keyspace can end up in one backup, and this hash lets a restore notice that it is about to
-// mix them.
+// ParentHash is 16 bytes at the start of a section that tie it to its group's history. The bytes
+// have one of three meanings. They do not say which, so a reader must know the kind of section:
 //
-// Each section has a parent hash, which is the hash of the last command in one log entry:
+//	section             meaning                         made by                 read by
+//	base or changes     hash of a command               ParentHashOf            comparing
+//	catalog's snapshot  index of the previous catalog   ParentHashAfterCatalog  PreviousCatalog
+//	other snapshot      index and term of last command  ParentHashOfSnapshot    LastCommand
+//
+// The rest of this comment is about keyspaces. Two diverging histories of a keyspace can end up in
+// one backup, and the hash lets a restore notice that it is about to mix them. It is the hash of
+// the last command in one log entry:
 //
 //   - For a section with the commands of the entries 101 to 200, it is entry 100.
 //   - For a base that was taken at entry 100, it is entry 100 too.
@@ -25,10 +31,6 @@ import (
 // histories have equal hashes only before they diverge. The zero hash means unknown. It occurs if
 // the entry contains no command, if the entry had already been removed from the log, or if version
 // 0.3 wrote the section.
-//
-// A snapshot of the catalog continues no commands. In place of a hash it stores the index of the
-// catalog that was saved before it. A snapshot of any other group stores the index and the term of
-// its last command.
 type ParentHash [16]byte
 
 // parentHashHeader begins a skippable zstd frame that holds a parent hash. It consists of the magic
@@ -101,8 +103,9 @@ type sectionContent struct {
 	parentHash ParentHash
 }
 
-// ParentHashIn returns the parent hash of content if that is a sectionContent, and otherwise the
-// zero hash.
+// ParentHashIn returns the parent hash of the section that content reads. content must be the very
+// reader that this package passed to the caller's callback, because the hash is found by a type
+// assertion. Any other reader, even a wrapper of the right one, gives the zero hash.
 func ParentHashIn(content io.Reader) ParentHash {
 	hash, _ := content.(sectionContent)
 	return hash.parentHash

@@ -33,8 +33,8 @@ func (pk *packer) BeginBase(t *local.Target, m *mvcc.Machine, at progress.Positi
 		if restart {
 			// The changes after the base will be shipped from the Raft log. So keep the log from
 			// the base's index on during the upload.
-			pk.positions.SetPendingBase(at.Group, capture.Index, true)
-			defer pk.positions.SetPendingBase(at.Group, 0, false)
+			pk.positions.SetUploadingBase(at.Group, capture.Index, true)
+			defer pk.positions.SetUploadingBase(at.Group, 0, false)
 		}
 
 		err = t.PutPiece(ctx, e, func(w *records.ObjectWriter) error {

@@ -54,7 +54,7 @@ type configurer struct {
 //     acknowledged before the call (see ForceStop).
 func (c *configurer) Configure(ctx context.Context, b catalog.Backup) error {
 	if b.IsZero() {
-		return c.stopper.stopAfter(ctx, c.stopper.awaitAllShipped)
+		return c.stopper.Stop(ctx)
 	}
 	was, err := settingsBefore(ctx, c.Node, c.heartbeats, b)
 	if err != nil {

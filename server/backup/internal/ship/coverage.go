@@ -54,8 +54,8 @@ func (c *coverage) savedRow(id flotilla.GroupID) catalog.Group {
 	return g
 }
 
-// hasShippedAnyGroup is like hasShipped, but also for the groups that are saved as snapshots.
-func (c *coverage) hasShippedAnyGroup(id flotilla.GroupID, index flotilla.Index) bool {
+// isGroupShipped is like hasShipped, but the group may also be one that is saved as snapshots.
+func (c *coverage) isGroupShipped(id flotilla.GroupID, index flotilla.Index) bool {
 	if c.Host.View().NameOf(id) != "" {
 		return c.hasShipped(id, index)
 	}

@@ -31,6 +31,7 @@
 //  3. packer.ShipPack reads the commands after the position from the log of each keyspace that the
 //     node leads, and uploads them all in one pack. A new keyspace gets a base instead. Large bases
 //     and snapshots are uploaded in the background (uploadJobs), straight to their group's folder.
+//     If the leader's log no longer contains the commands, it asks a follower to ship them.
 //  4. Once the pack is stored, the node advances the positions and sends them to its peers. The
 //     write can now be restored. After a failure the positions stay, and the next round tries
 //     again.
@@ -86,7 +87,8 @@
 //	auditrun.go      the state of one audit, its inventory and its watermarks
 //	auditresults.go  the results, at every node
 //	latestindexes.go asking for each keyspace's last index
-//	lifecycle.go     the bucket's lifecycle rules, and archived objects
+//	bucketrules.go   warning of the bucket's lifecycle rules
+//	archivesearch.go finding archived objects
 //
 // Configuring, stopping and deleting:
 //

@@ -29,7 +29,8 @@ const (
 	stopPoll = 100 * time.Millisecond
 	// stopConcurrency is how many groups a stop checks at a time.
 	stopConcurrency = 64
-	// stopLookTries is how often a leader waits local.ShipNowTimeout for a look before it replies.
+	// stopLookTries is how often a leader waits local.ShipNowTimeout for its look at the bucket
+	// (step 3 at stopper) before it replies.
 	stopLookTries = 3
 )
 
@@ -61,9 +62,16 @@ type lastWritesReply struct {
 	IsShipped, Failing bool
 }
 
-// stopper ends the backup. An operator who stops the backup may tear the cluster down next. So the
-// backup stops only after each group's leader uploaded all writes from before the request, and
-// found them in a listing of the bucket.
+// stopper ends the backup. An operator who stops the backup may tear the cluster down next. So a
+// stop first makes sure that the backup contains all writes from before the request:
+//
+//  1. The node that got the request asks all nodes to upload at once (stopAfter).
+//  2. It polls the leader of every group (awaitAllShipped).
+//  3. Each leader uploads what is left. It then takes a look, which means that it lists the bucket
+//     to confirm that the writes are really there (ServeLastWrites, and lastlook.go).
+//  4. Once all leaders confirmed, the node clears the backup's settings in the catalog.
+//
+// ForceStop skips steps 2 and 3.
 type stopper struct {
 	*local.Node
 	positions  *progress.Positions
@@ -75,19 +83,26 @@ type stopper struct {
 	trigger    *roundTrigger
 }
 
-// ForceStop ends the backup even if acknowledged writes are missing from it, which Configure
-// refuses. The nodes first upload what they can within a second.
+// Stop ends the backup once it contains every write that was acknowledged before the call. If that
+// is not confirmed in time, it fails with CodeUnsafe and the backup continues.
+func (s *stopper) Stop(ctx context.Context) error {
+	return s.stopAfter(ctx, s.awaitAllShipped)
+}
+
+// ForceStop ends the backup even if acknowledged writes are missing from it. The nodes first upload
+// what they can within a second.
 func (s *stopper) ForceStop(ctx context.Context) error {
 	return s.stopAfter(ctx, func(context.Context) error { return nil })
 }
 
 // stopAfter asks all nodes for a last round, and ends the backup if check then passes.
 func (s *stopper) stopAfter(ctx context.Context, check func(context.Context) error) error {
-	was, err := settingsBefore(ctx, s.Node, s.heartbeats, catalog.Backup{})
+	var noBackup catalog.Backup // The zero settings turn the backup off.
+	present, err := settingsBefore(ctx, s.Node, s.heartbeats, noBackup)
 	if err != nil {
 		return err
 	}
-	if was.IsZero() {
+	if present.IsZero() {
 		// There is no backup to end. But a restore of the cluster may have left the backup's
 		// settings out, and marked them as missing. Clear that mark, since the operator wants
 		// no backup.
@@ -100,7 +115,7 @@ func (s *stopper) stopAfter(ctx context.Context, check func(context.Context) err
 	if err := check(ctx); err != nil {
 		return err
 	}
-	return inside.Admin(s.Host).SetBackup(ctx, catalog.Backup{})
+	return inside.Admin(s.Host).SetBackup(ctx, noBackup)
 }
 
 // awaitAllShipped waits until the backup contains every write that was acknowledged before the
@@ -159,7 +174,7 @@ func (s *stopper) askLeader(ctx context.Context, request LastWritesRequest) last
 	return lastWritesReply{}
 }
 
-// ServeLastWrites answers lastWritesService.
+// ServeLastWrites answers lastWritesService. It is the leader's part of a stop (step 3).
 func (s *stopper) ServeLastWrites(
 	ctx context.Context,
 	_ flotilla.NodeID,
@@ -174,9 +189,11 @@ func (s *stopper) ServeLastWrites(
 	if reply.Index == 0 {
 		reply.Index = s.lastWriteOf(id)
 	}
-	if !s.coverage.hasShippedAnyGroup(id, reply.Index) {
-		// A snapshot that is under way may be enough.
-		if s.Host.View().NameOf(id) == "" && !s.uploadJobs.isRunning(id) {
+	if !s.coverage.isGroupShipped(id, reply.Index) {
+		// Any group but a keyspace needs a new snapshot, unless one is under way that may be
+		// enough.
+		isKeyspace := s.Host.View().NameOf(id) != ""
+		if !isKeyspace && !s.uploadJobs.isRunning(id) {
 			s.saver.hurry(id)
 		}
 		s.trigger.shipNow(ctx)
@@ -184,11 +201,12 @@ func (s *stopper) ServeLastWrites(
 	reply.Failing = s.WorkErrors.First(
 		local.WorkShipping, local.WorkKeyspace, local.WorkBases, local.WorkCatalog, local.WorkSnapshots,
 	) != ""
-	if !s.coverage.hasShippedAnyGroup(id, reply.Index) {
+	if !s.coverage.isGroupShipped(id, reply.Index) {
 		return reply, nil
 	}
 
-	// The next request cannot take over a slow look if the position moves, so wait for it here.
+	// Wait here for a slow look. A look confirms one position, so the next request could not use
+	// its result if the position moved meanwhile.
 	at, _, _ := s.positions.Position(id)
 	err := errLookPending
 	for tries := 0; err == errLookPending && tries < stopLookTries; tries++ {

@@ -100,6 +100,7 @@
 //	missingwritesrecord.go storing the result
 //	missingwritesreport.go warning of missing writes, and settling them
 //	formerlocations.go     comparing the locations that the backup left
+//	lefttimelines.go       listing the timelines that the cluster left
 //	movednote.go           recording there where the backup moved
 //	pastnames.go           which free names still have data in the backup
 package timeline

@@ -47,7 +47,8 @@ type HistoryState struct {
 //  1. A node uploads, sorts and deletes nothing until it has listed the folder, or received the
 //     result of a listing from a running peer.
 //  2. A group is unverified if its last piece in the folder is beyond its position. The group is
-//     not uploaded until its log proves to contain the commands of that piece.
+//     not uploaded until that piece was compared with its log and showed no fork. A piece that
+//     cannot be compared, as when the log is compacted, is accepted without proof (pieceVerifier).
 //  3. A piece is foreign if the local catalog cannot have produced it. Its group is unverified
 //     until group 0 confirms that the local catalog is up to date.
 //  4. A node that finds a fork uploads nothing more to that folder. It leaves a marker there,

@@ -103,7 +103,7 @@ func (j *Jobs) Serve() {
 func (j *Jobs) Start() {
 	j.node.StartOnceServing(func() { runHeartbeat(j.Gate) })
 	j.node.StartOnceServing(j.MissingWrites.watchMissingWrites)
-	j.node.StartOnceServing(j.Former.visitFormerLocations)
+	j.node.StartOnceServing(j.Former.runVisits)
 }
 
 // Handlers returns the administrative commands that the jobs carry out.

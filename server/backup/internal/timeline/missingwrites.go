@@ -75,6 +75,33 @@ func (w *MissingWrites) lock(ctx context.Context) (unlock func(), _ error) {
 	}
 }
 
+// shownRecordOf returns the record of the folder that settings name. It returns nil unless this
+// node leads group 0 and has read that record.
+func (w *MissingWrites) shownRecordOf(settings catalog.Backup) *missingWritesRecord {
+	record := w.shown.Load()
+	if w.shownFor.Load() != local.FolderOf(settings) {
+		return nil
+	}
+	return record
+}
+
+// editIfLeading applies edit to the record and stores it, if this node still leads group 0. The
+// change is shown even if it cannot be stored.
+func (w *MissingWrites) editIfLeading(ctx context.Context, settings catalog.Backup, edit func(*missingWritesRecord)) {
+	unlock, err := w.lock(ctx)
+	if err != nil {
+		return
+	}
+	defer unlock()
+	if !w.Leads(wire.MetadataGroup) {
+		return
+	}
+	w.runReview(ctx, settings, func(record *missingWritesRecord) (mustBeStored bool) {
+		edit(record)
+		return false
+	})
+}
+
 // isCurrentFor reports whether the record is current, and belongs to the folder that settings name.
 func (w *MissingWrites) isCurrentFor(settings catalog.Backup) bool {
 	return w.isCurrent && local.FolderOf(w.settings) == local.FolderOf(settings)

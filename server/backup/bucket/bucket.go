@@ -40,8 +40,9 @@ type Bucket interface {
 	// Get returns a reader of length bytes of an object, beginning at offset. length must be
 	// positive. If the object is too short, the reader returns fewer bytes.
 	Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, error)
-	// List yields the objects below folder, which ends with a slash. Objects that are in the same
-	// folder are yielded consecutively. If the listing is incomplete, its last element is an error.
+	// List yields the objects below folder, which ends with a slash. The objects below one
+	// subfolder, at any depth, are yielded consecutively. If the listing is incomplete, its last
+	// element is an error.
 	//
 	// folder may also be the key of an object. List then yields that object if it exists, and
 	// perhaps others whose keys begin with that key.

@@ -8,6 +8,8 @@ import (
 	"io/fs"
 	"iter"
 	"path"
+	"slices"
+	"strings"
 	"time"
 
 	"flotilla/internal/admin/saved"
@@ -194,6 +196,7 @@ type retriedListing struct {
 // yieldFolder passes the objects of a folder to the caller of List, unless an earlier try did. It
 // returns false if the caller wants no more.
 func (l *retriedListing) yieldFolder(folder string, objects []bucket.Object) bool {
+	// A folder comes up twice in one try only if the server mixes the folders. Do not skip it then.
 	if try, yielded := l.yieldedIn[folder]; yielded && try < l.try {
 		return true
 	}
@@ -222,23 +225,40 @@ func withProgress(ctx context.Context, listing iter.Seq2[bucket.Object, error]) 
 	}
 }
 
-// eachFolder calls visit with each run of consecutive objects that lie in the same folder, until
-// visit returns false.
+// eachFolder calls visit with the objects that lie directly in each folder, until visit returns
+// false. A subfolder can interrupt those objects, as in the listing a/1, a/b/2, a/c. So a folder is
+// visited only when the listing has left it and all its subfolders: first a/b, and then a.
 func eachFolder(listing iter.Seq2[bucket.Object, error], visit func(string, []bucket.Object) bool) error {
-	var name string
-	var objects []bucket.Object
+	type folder struct {
+		name    string // with its final slash, or "" for the root
+		objects []bucket.Object
+	}
+	// open holds the folders that the listing is still in, the outermost first.
+	var open []folder
 	for o, err := range listing {
 		if err != nil {
 			return err
 		}
-		if next := path.Dir(o.Key); next != name {
-			if len(objects) > 0 && !visit(name, objects) {
+		for len(open) > 0 && !strings.HasPrefix(o.Key, open[len(open)-1].name) {
+			left := open[len(open)-1]
+			open = open[:len(open)-1]
+			if !visit(left.name, left.objects) {
 				return nil
 			}
-			name, objects = next, objects[:0]
 		}
-		objects = append(objects, o)
+
+		name, _ := path.Split(o.Key)
+		if len(open) == 0 || open[len(open)-1].name != name {
+			open = append(open, folder{name: name})
+		}
+		innermost := &open[len(open)-1]
+		innermost.objects = append(innermost.objects, o)
 	}
-	visit(name, objects)
+
+	for _, f := range slices.Backward(open) {
+		if !visit(f.name, f.objects) {
+			break
+		}
+	}
 	return nil
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"slices"
 	"sync"
 	"time"
 
@@ -339,21 +338,32 @@ func (e *StoredEnds) commandAt(end records.Extent) (contents.StoredCommand, erro
 }
 
 // hasFewerCommands detects a fork that wasOverwritten misses, in which the empty entries of
-// elections took the indexes of the lost commands.
-//
-// It looks at the log's commands between the position at and the end of the piece e. A command
-// raises the revision by at most one. So if the piece is 10 revisions beyond the position and the
-// log holds only 7 commands there, some are lost. hasFewerCommands reports true if the commands are
-// too few in that way, and all were proposed before the time of the piece's end.
+// elections took the indexes of the lost commands. It reports whether the log's commands between
+// the position at and the end of the piece e are too few for the piece's revision.
 func (v *pieceVerifier) hasFewerCommands(e records.Extent, at progress.Position) bool {
 	commands, last, err := v.Host.Group(e.Group).Commands(at.Index, e.To, local.MaxShareBytes)
-	return err == nil &&
-		last == e.To &&
-		int64(len(commands)) < e.Revision-at.Revision &&
-		!slices.ContainsFunc(commands, func(c flotilla.Command) bool {
-			proposedAt, found := mvccwire.ReadTime(c.Data)
-			return !found || proposedAt >= e.Last
-		})
+	return err == nil && last == e.To && areTooFew(commands, e.Revision-at.Revision, e.Last)
+}
+
+// areTooFew reports whether commands cannot have made so many revisions, and were all proposed
+// before the time end. An ordinary command raises the revision by at most one. So if there are 10
+// revisions and only 7 such commands, some are lost.
+func areTooFew(commands []flotilla.Command, revisions, end int64) bool {
+	for _, c := range commands {
+		proposedAt, isTimed := mvccwire.ReadTime(c.Data)
+		if !isTimed || proposedAt >= end || mayMakeManyRevisions(c) {
+			return false
+		}
+	}
+	return int64(len(commands)) < revisions
+}
+
+// mayMakeManyRevisions reports whether c can raise the revision by more than one. That holds for
+// the events that a follower replays, for a change of its link (a takeover), and for a recovery. c
+// must not be empty.
+func mayMakeManyRevisions(c flotilla.Command) bool {
+	op := mvccwire.Op(c.Data[0])
+	return op == mvccwire.OpReplay || op == mvccwire.OpLink || op == mvccwire.OpRecover
 }
 
 // resume sets a keyspace's position to the end of its last piece e, after all nodes lost that

@@ -40,7 +40,7 @@ func IDOf(c flotilla.Command) records.CommandID {
 func TimeIn(command []byte) int64 {
 	if len(command) > 0 && mvccwire.Op(command[0]) == mvccwire.OpRecover {
 		var fields [ownfield.RecoverTime + 1]int64
-		_ = mvccwire.Decode(command[1:], fields[:], nil) // It was applied, so it is well-formed.
+		_ = mvccwire.Decode(command[1:], fields[:], nil) // A malformed command has no time.
 		return fields[ownfield.RecoverTime]
 	}
 	proposedAt, _ := mvccwire.ReadTime(command)

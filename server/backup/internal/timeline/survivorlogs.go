@@ -179,6 +179,10 @@ func (c *backupEnd) isHeldBy(ctx context.Context, log logEntry) bool {
 	}
 	// The index in a snapshot's name is from just before it was made, and may be too low. So
 	// compare with the index and term in its header.
+	//
+	// Gap: a node cannot read the header of an encrypted snapshot, and then uses the index in its
+	// name. A survivor that ends between the two indexes counts as holding the snapshot, although
+	// it misses the commands that were applied while the snapshot began.
 	if c.last.Kind == records.KindSnapshot {
 		if state, read := c.reader.SnapshotState(ctx, c.last); read {
 			return log.Last >= state.Index && log.LastTerm >= state.Term
@@ -211,5 +215,10 @@ func (c *backupEnd) isHeldBy(ctx context.Context, log logEntry) bool {
 
 	// Only the times are left, as for a piece that a release before 0.8 encrypted. The time of a
 	// base says when it was taken, and proves nothing about its last command.
+	//
+	// Gap: an encrypted piece also comes here if the survivor's log continues in a later term,
+	// because logEntry does not carry the term of the entry. A survivor that holds a base's last
+	// command then counts as behind. One whose other command at that index was proposed in the same
+	// millisecond counts as holding it.
 	return c.last.Kind == records.KindChanges && c.last.Last == log.Time
 }

@@ -57,9 +57,13 @@ func (s *fakeCluster) start(id wire.NodeID, version protocol.Version, answer scr
 }
 
 func (s *fakeCluster) startAs(welcome protocol.Welcome, answer script) (stop func()) {
+	return s.startAt(addressOf(welcome.Node), welcome, answer)
+}
+
+func (s *fakeCluster) startAt(addr string, welcome protocol.Welcome, answer script) (stop func()) {
 	id := welcome.Node
 	credentials := must(must(s.ca.IssueNode("test", id, nil, time.Hour)).Credentials())
-	transport := &quic.Transport{Conn: s.net.Listen(s, addressOf(id))}
+	transport := &quic.Transport{Conn: s.net.Listen(s, addr)}
 	listener := must(transport.Listen(pki.NewSource(credentials).ServerConfig(), nil))
 	var conns sync.WaitGroup
 	conns.Go(func() {

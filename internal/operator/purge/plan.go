@@ -56,10 +56,20 @@ func Prepare(ctx context.Context, c backupcheck.Cluster, reader Backup, q Reques
 	if !p.FoundNothing {
 		return p, err
 	}
-	if isRepeat, searchErr := p.search.isRepeat(ctx); isRepeat || searchErr != nil {
+	isRepeat, searchErr := p.search.isRepeat(ctx)
+	if searchErr != nil {
 		return p, searchErr
 	}
-	return p, err
+	if !isRepeat {
+		return p, err
+	}
+
+	// If the earlier run has erased the name's only data here, just the saved catalogs still say
+	// whose it was.
+	if k, found := p.search.onlyTenant(); found && !q.Earlier && !p.Subject.IsIdentified() {
+		p.Subject.Tenant, p.Subject.Owner, p.Subject.Group = k.Tenant, k.Tenant, k.Group
+	}
+	return p, nil
 }
 
 // selectGroups fills in the plan, or returns the reason for refusing the request.

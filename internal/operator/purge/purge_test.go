@@ -160,3 +160,34 @@ func TestARepeatedPurgeStillFindsTheCopies(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+// The subject goes into the commands that are advised for the backup's former locations.
+func TestARepeatedPurgeIsAboutTheTenantThatWasPurged(t *testing.T) {
+	deleted := func(group wire.GroupID, tenant uint64) backup.PastKeyspace {
+		return backup.PastKeyspace{Origin: ops.Origin{Group: group, OwnName: "shop", Tenant: tenant, Deleted: true}}
+	}
+	two := []backup.PastKeyspace{deleted(3, earlierTenant), deleted(5, lastTenant)}
+	unknown := []backup.PastKeyspace{deleted(3, 0), deleted(5, 0)}
+	for name, c := range map[string]struct {
+		earlier bool
+		past    []backup.PastKeyspace
+		tenant  uint64
+		repeat  string
+	}{
+		"the last tenant": {false, two, lastTenant, " --tenant 000000000000000b"},
+		"all tenants":     {true, two, 0, " --earlier"},
+		"unknown tenants": {false, unknown, 0, ""},
+	} {
+		q := Request{Name: "shop", Earlier: c.earlier}
+		plan, err := Prepare(t.Context(), backupcheck.Cluster{}, &fakeBackup{past: c.past}, q)
+		if err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		if s := plan.Subject; s.Tenant != c.tenant || (c.tenant == 0 && s.Group != 0) {
+			t.Errorf("%s: got the subject %+v, want tenant %x", name, s, c.tenant)
+		}
+		if got, want := plan.CommandToRepeat().String(), "flotilla backup purge shop"+c.repeat; got != want {
+			t.Errorf("%s: got %q, want %q", name, got, want)
+		}
+	}
+}

@@ -66,7 +66,10 @@ func (e *NotDeletedError) Error() string {
 	for _, k := range e.InCluster {
 		names = append(names, describeExisting(k))
 	}
-	return fmt.Sprintf("the data of keyspace %s is not deleted: the cluster has it as %s", e.Name, strings.Join(names, " and "))
+	if slices.Equal(names, []string{e.Name}) {
+		return fmt.Sprintf("keyspace %s still exists", e.Name)
+	}
+	return fmt.Sprintf("keyspace %s still exists, as %s", e.Name, strings.Join(names, " and "))
 }
 
 func describeExisting(k protocol.KeyspaceStatus) string {

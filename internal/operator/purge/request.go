@@ -103,6 +103,10 @@ type Subject struct {
 	Lineage uint64
 }
 
+// IsIdentified reports whether s has a tenant or a group. Otherwise its Purge erases whichever
+// tenant had the name last in the backup that it is run on, which may be another one.
+func (s Subject) IsIdentified() bool { return s.Tenant != 0 || s.Group != 0 }
+
 // Purge returns the command that erases the data of s from the backup, with flags appended.
 func (s Subject) Purge(flags ...string) textutil.Command {
 	command := textutil.Command{"flotilla", "backup", "purge", s.OwnName}

@@ -180,6 +180,16 @@ func (s *search) isTenantUnknown() bool {
 	return slices.ContainsFunc(s.purged, func(k backup.Namesake) bool { return k.Tenant == 0 })
 }
 
+// onlyTenant returns the first purged keyspace, if all purged ones are known to be its tenant's.
+func (s *search) onlyTenant() (_ backup.Namesake, found bool) {
+	if len(s.purged) == 0 {
+		return backup.Namesake{}, false
+	}
+	first := s.purged[0]
+	isOther := func(k backup.Namesake) bool { return k.Tenant != first.Tenant || k.Tenant == 0 }
+	return first, !slices.ContainsFunc(s.purged[1:], isOther)
+}
+
 // isLater reports whether the group id is young enough to be a copy of a purged one. Group ids
 // only rise, so the id of a copy is higher than its source's.
 func (s *search) isLater(id wire.GroupID) bool {
@@ -191,13 +201,12 @@ func (s *search) isLater(id wire.GroupID) bool {
 func (p *Plan) CommandToRepeat() textutil.Command {
 	s := &p.search
 	subject, flags := s.Subject, slices.Clone(s.request.SourceFlags)
-	if purged := s.purged; !s.request.isExact() && len(purged) > 0 {
-		first := purged[0]
-		isOther := func(k backup.Namesake) bool { return k.Tenant != first.Tenant || k.Tenant == 0 }
-		if slices.ContainsFunc(purged[1:], isOther) {
+	if !s.request.isExact() {
+		// --earlier covers all tenants of the name, so it is advised only to one who has given it.
+		if k, found := s.onlyTenant(); found {
+			subject.Tenant, subject.Group = k.Tenant, k.Group
+		} else if s.request.Earlier {
 			flags = append(flags, "--earlier")
-		} else {
-			subject.Tenant, subject.Group = first.Tenant, first.Group
 		}
 	}
 	if s.request.Force {

@@ -81,7 +81,7 @@ func BeforeDeletion(c connect.Connection, names []string) *Places {
 		if backup.IsZero() {
 			break
 		}
-		p.add(s.Name, "whatever the backup has of %s stays until its retention ends, or until `%s`", s.Name, s.Purge())
+		p.add(s.Name, "whatever the backup has of %s stays until its retention ends, or until %s", s.Name, purgeInPresentTimeline(s))
 		if isEncrypted && s.Owner != 0 && s.Name == s.OwnName {
 			p.add(s.Name, "that purge leaves what %s had before a restore in place: "+
 				"to remove that too, give --tenant %016x and --identity in place of --group", s.Name, s.Owner)
@@ -172,9 +172,14 @@ func (p *Places) addLeftTimelines(left ops.LeftTimelines, subjects []purge.Subje
 			flags = append(flags, "--life", l.Timeline)
 		}
 		for _, s := range subjects {
-			next := fmt.Sprintf("`%s`", s.Purge(append(flags, "--force")...))
-			if l.AtPresentLocation && s.Tenant == 0 {
+			var next string
+			switch {
+			case !s.IsIdentified():
+				next = lookForTenant(s, flags) + ", and --force"
+			case l.AtPresentLocation && s.Tenant == 0:
 				next = lookInEarlierTimeline(s, flags)
+			default:
+				next = fmt.Sprintf("`%s`", s.Purge(append(flags, "--force")...))
 			}
 			p.add(s.Name, "the backup's %s may still have the data, and nothing expires there: %s", where, next)
 		}
@@ -185,6 +190,22 @@ func (p *Places) addLeftTimelines(left ops.LeftTimelines, subjects []purge.Subje
 	if hasBackup && !left.KnowsAllLocations {
 		p.addGap(unknownPlaces)
 	}
+}
+
+// purgeInPresentTimeline says how to purge s from the timeline that the cluster writes to.
+func purgeInPresentTimeline(s purge.Subject) string {
+	if !s.IsIdentified() {
+		return "it is purged: " + lookForTenant(s, nil)
+	}
+	return fmt.Sprintf("`%s`", s.Purge())
+}
+
+// lookForTenant is the advice for a subject that is known only by its name. It gives no command
+// that erases, because a purge by name may take another tenant's data. flags select the backup.
+func lookForTenant(s purge.Subject, flags []string) string {
+	look := slices.Concat(textutil.Command{"flotilla", "backup", "list", s.OwnName}, flags, []string{"-o", "json"})
+	return fmt.Sprintf("the name may have been another tenant's too, so see by the times in `%s` whose each group is, "+
+		"and purge only this tenant's, with its --tenant or --group", look)
 }
 
 // lookInEarlierTimeline is the advice for a subject that is known only by its group. A restored

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/preflight"
 	"flotilla/raft/wire"
@@ -36,6 +37,10 @@ func (r *run) planGuarded(ctx context.Context) error {
 		if err == nil {
 			return r.withCaution(refusal)
 		}
+		if survivorReaches(answers, named.Gone) {
+			// That node is not shut out, so the survivors can only say the same.
+			return refusal
+		}
 		// Only the plan says which nodes are shut out already. Without it, a named node that
 		// answers may be the cause of the failure or have nothing to do with it, so report both.
 		return fmt.Errorf("the plan has failed (%s); and unless an earlier run has shut it out, %w", err.Error(), refusal)
@@ -48,6 +53,16 @@ func (r *run) planGuarded(ctx context.Context) error {
 		return err
 	}
 	return r.checkHeartbeat(ctx)
+}
+
+// survivorReaches reports whether a node that is not in gone is connected to one that is, and that
+// has answered.
+func survivorReaches(answers preflight.Answers, gone []wire.NodeID) bool {
+	running := answers.Members().Among(gone).Nodes()
+	isReached := func(n protocol.NodeStatus) bool { return n.Reached && slices.Contains(running, n.ID) }
+	return slices.ContainsFunc(answers, func(a preflight.Answer) bool {
+		return !slices.Contains(gone, a.Node) && a.Report != nil && slices.ContainsFunc(a.Report.Nodes, isReached)
+	})
 }
 
 // checkStillGone asks once more before the first change. The plan and the operator's answer may

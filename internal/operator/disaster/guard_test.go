@@ -61,6 +61,16 @@ func TestARecoveryRefusesToGiveUpNodesThatAnswer(t *testing.T) {
 	})
 }
 
+func TestARecoverySaysOnceThatANamedNodeRuns(t *testing.T) {
+	onSite(t, 3, 0, func(t *testing.T, s *site) {
+		_, err := disaster.Recover(s.ctx, s.Client(), disaster.Request{Gone: []flotilla.NodeID{3}, DryRun: true})
+		s.expectRefusal(err, 3)
+		if strings.Count(err.Error(), "--gone names") != 1 {
+			t.Errorf("got %v", err)
+		}
+	})
+}
+
 func TestARecoveryAsksAgainAfterTheConfirmation(t *testing.T) {
 	onSite(t, 3, 0, func(t *testing.T, s *site) {
 		heal := s.Isolate(3)

@@ -13,6 +13,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
@@ -166,7 +167,11 @@ func backupStop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 				if force {
 					return c.ForceStopBackup(c.BaseCtx)
 				}
-				return c.ConfigureBackup(c.BaseCtx, catalog.Backup{})
+				err := c.ConfigureBackup(c.BaseCtx, catalog.Backup{})
+				if e, ok := errors.AsType[*client.Error](err); ok {
+					e.Op = "stop the backup" // To the client, a stop is a change of the settings.
+				}
+				return err
 			})
 		}
 		if err != nil {
@@ -500,7 +505,7 @@ func (t *verifyTally) result() error {
 	if errors.Is(t.failures[0], backup.ErrKey) || !slices.ContainsFunc(t.failures, backup.IsUnsound) {
 		return t.failures[0]
 	}
-	advice := "if a keyspace's last span is at fault, run 'flotilla backup configure --anew'; " +
+	advice := "if the fault is in the newest part of a keyspace's backup, run 'flotilla backup configure --anew'; " +
 		"older faults, and those of a deleted keyspace, stay until they expire or are purged"
 	// A new base in the same folder would not help, because a restore refuses the whole name.
 	if errors.Is(errors.Join(t.failures...), backup.ErrMixed) {

@@ -15,6 +15,7 @@ import (
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/operator/backupcheck"
 	"flotilla/internal/sys/fileutil"
+	"flotilla/raft/wire"
 	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"
 	"flotilla/snapshotstream"
@@ -222,6 +223,8 @@ func classifyBackupError(err error) error {
 		return exit.New(exit.Precondition, err, "see what can be restored: flotilla backup list")
 	case errors.Is(err, bucket.ErrLocation) || errors.As(err, new(*fs.PathError)):
 		return exit.New(exit.Usage, err, "see the flags with --help")
+	case exit.HasCause[*wire.Error](err):
+		return err // It is about the cluster, and its code decides the exit code.
 	}
 	return exit.New(exit.Unavailable, err, "nothing was changed; check the connection to the bucket, and its credentials")
 }

@@ -27,7 +27,7 @@ var (
 	largeObjects = flag.Int("large-keys", 1_000_000, "large: keys in the keyspace")
 	largeWriters = flag.Int("large-clients", 100, "large: clients that compare and put")
 	largeFor     = flag.Duration("large-for", 20*time.Minute, "large: length of the load")
-	largeStep    = flag.Duration("large-step", time.Minute, "large: time between two lines, and between two compactions")
+	largeStep    = flag.Duration("large-step", time.Minute, "large: time between two lines, and between two compactions if it is 30 s or more")
 	memoryMiB    = flag.Int("memory-mib", 1024, "large: --memory of each node of flotilla")
 )
 
@@ -61,6 +61,7 @@ type largeKeyspace struct {
 	load        *workload.Load
 	backup      largeBackup
 	compactions compactProgress
+	compactedAt time.Time
 
 	// mu keeps the nodes from being killed or started while they are measured.
 	mu sync.Mutex
@@ -236,16 +237,24 @@ func (k *largeKeyspace) playStep(ctx context.Context, until time.Duration, profi
 	return k.record("until "+until.String(), figures)
 }
 
+// minHistory is the least time between two turns of compacting, and so the least history that
+// stays. A watch whose node is killed needs that history to resume. Without it, the watch would be
+// cancelled in either system, and the run could not check its events.
+const minHistory = 30 * time.Second
+
 // compact makes a turn of compacting. It tries again, because an attempt fails if its node is
 // killed.
 func (k *largeKeyspace) compact(ctx context.Context) error {
+	if time.Since(k.compactedAt) < minHistory {
+		return nil
+	}
 	return rig.Eventually(ctx, func(ctx context.Context) error {
 		progress := k.compactions
 		err := k.compactTurn(ctx, &progress)
 		if err != nil && !errors.Is(err, rpctypes.ErrCompacted) {
 			return err
 		}
-		k.compactions = progress
+		k.compactions, k.compactedAt = progress, time.Now()
 		return nil
 	})
 }

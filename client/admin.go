@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/preflight"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/preflight"
 	"flotilla/raft/wire"
 )
 

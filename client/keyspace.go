@@ -5,8 +5,8 @@ import (
 	"errors"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/preflight"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/preflight"
 	"flotilla/internal/format/kvwire"
 	"flotilla/raft/wire"
 )

@@ -52,7 +52,7 @@ func TestCommandAboveTheLevelStaysOutOfTheLog(t *testing.T) {
 		c.openAll()
 		sleepFor(t, time.Second)
 		for id, h := range c.hosts {
-			_, err := h.Group(0).Propose(t.Context(), catalog.ReuseName{Name: "a"}.Append(nil))
+			_, err := h.Group(0).Propose(t.Context(), catalog.ReleaseFollower{HistoryHash: 1}.Append(nil))
 			if flotilla.CodeOf(err) != flotilla.CodeNotApplied ||
 				!strings.Contains(fmt.Sprint(err), level.FinalizeCommand) {
 				t.Errorf("at node %d: %v", id, err)

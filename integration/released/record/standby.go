@@ -24,6 +24,7 @@ func recordStandby() (e released.Expected) {
 	source.enableAuth(released.Copied)
 	source.trust(released.Copied)
 
+	//lint:ignore SA1019 The fixture needs the kind of key to which existing backups are encrypted.
 	key := get(age.GenerateX25519Identity())
 	must(os.WriteFile(released.KeyFile, []byte(key.String()+"\n"), 0o600))
 	standby.command("backup", "configure", "--to", released.BackupPlace, "--encrypt-to", key.Recipient().String())

@@ -164,7 +164,7 @@ func TestARepeatedPurgeStillFindsTheCopies(t *testing.T) {
 // The subject goes into the commands that are advised for the backup's former locations.
 func TestARepeatedPurgeIsAboutTheTenantThatWasPurged(t *testing.T) {
 	deleted := func(group wire.GroupID, tenant uint64) backup.PastKeyspace {
-		return backup.PastKeyspace{Origin: ops.Origin{Group: group, OwnName: "shop", Tenant: tenant, Deleted: true}}
+		return backup.PastKeyspace{Group: group, OwnName: "shop", Tenant: tenant, Deleted: true}
 	}
 	two := []backup.PastKeyspace{deleted(3, earlierTenant), deleted(5, lastTenant)}
 	unknown := []backup.PastKeyspace{deleted(3, 0), deleted(5, 0)}

@@ -49,6 +49,9 @@ func TimeIn(command []byte) int64 {
 
 // HasCompacted reports whether the local log of g dropped the entry after index.
 func (n *Node) HasCompacted(g flotilla.GroupID, index flotilla.Index) bool {
+	// In a restored cluster, Commands also returns ErrCompacted for an index beyond the log's end.
+	r, _ := n.Host.Replica(g)
+	index = min(index, r.Commit)
 	_, _, err := n.Host.Group(g).Commands(index, index+1, 1)
 	return errors.Is(err, flotilla.ErrCompacted)
 }

@@ -161,7 +161,7 @@ func (v damageVerdict) check() (err error) {
 		}
 	}
 
-	err = errors.Join(differences, checkVerifications(v.damaged, refusals))
+	err = errors.Join(differences, checkVerifications(v.damaged, refusals, v.lostOneOfTwoCopies()))
 	all, latest := v.damaged.of(verifyAll).err, v.damaged.of(verifyLatest).err
 	hasAllMoments := slices.Equal(v.whole.spans, v.damaged.spans) && !v.lostEndOfDeletedGroup() &&
 		!v.lostCatalogBesideDeletion()
@@ -213,15 +213,28 @@ func (v damageVerdict) lostCatalogBesideDeletion() bool {
 	return deletions(catalogs[max(i-1, 0)]) != deletions(catalogs[min(i+1, len(catalogs)-1)])
 }
 
+// lostOneOfTwoCopies reports whether the lost object is a catalog that the bucket stored twice. The
+// keys of the two copies differ only in their last but one field.
+func (v damageVerdict) lostOneOfTwoCopies() bool {
+	content := func(key string) []string {
+		fields := strings.Split(path.Base(key), "-")
+		return slices.Delete(fields, len(fields)-2, len(fields)-1)
+	}
+	return v.w.kindOfObject(v.lost) == "catalog" && slices.ContainsFunc(v.w.objectKeys(), func(key string) bool {
+		return v.w.kindOfObject(key) == "catalog" && slices.Equal(content(key), content(v.lost))
+	})
+}
+
 // checkVerifications fails if a verification or a dry run disagrees with the restores of the latest
-// state. refusals joins the errors of those.
-func checkVerifications(o outcome, refusals error) (err error) {
+// state. refusals joins the errors of those. If a catalog has lost one of its two copies, the
+// verification may report that although every restore succeeds with the other.
+func checkVerifications(o outcome, refusals error, lostCopy bool) (err error) {
 	for _, r := range []*reader{verifyAll, verifyLatest} {
 		if o.of(r).err == nil && refusals != nil {
 			return fmt.Errorf("%s passes, but %w", r.name, refusals)
 		}
 	}
-	if failure := o.of(verifyLatest).err; failure != nil && refusals == nil {
+	if failure := o.of(verifyLatest).err; failure != nil && refusals == nil && !lostCopy {
 		err = fmt.Errorf("no restore refuses, but %s fails: %w", verifyLatest.name, failure)
 	}
 	for plan, restore := range map[*reader]*reader{planRestoreAll: restoreAll, planCopies: restoreCopies} {

@@ -409,7 +409,7 @@ func (a *Account) listUnannounced(ctx context.Context) error {
 	return err
 }
 
-// addVanished accounts for the keyspaces that the records name, but of which no data is left. Each
+// addVanished accounts for the keyspaces that the records name, but whose data is all gone. Each
 // gets a marker of its beginning, as if the retention had removed its bases. No reader then takes
 // an earlier keyspace of the name for it.
 func (a *Account) addVanished(ctx context.Context) error {

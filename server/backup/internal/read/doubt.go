@@ -241,10 +241,9 @@ func explainTimes(histories []*contents.History, m contents.Moment, err error) e
 	return err
 }
 
-// checkSnapshotTimes checks the groups that are not keyspaces, of which the backup contains only
-// snapshots. It adds a fault to the restore's plan for each group whose snapshots' times do not
-// show which of them was current at the requested time. It checks group 0, and the groups for which
-// the plan picked a snapshot.
+// checkSnapshotTimes checks the groups that are backed up only as snapshots: group 0, and each
+// other group for which the plan picked one. If the times of a group's snapshots do not show which
+// was current at the requested time, it adds a fault to the plan.
 func (p *Plan) checkSnapshotTimes() {
 	for _, id := range slices.Sorted(maps.Keys(p.Account.Groups)) {
 		_, used := p.Snapshots[id]

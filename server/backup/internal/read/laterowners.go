@@ -36,9 +36,9 @@ func (r *keyspaceRestore) lostSuccessor(histories []*contents.History) (successo
 	return successor, nil
 }
 
-// checkNoLaterOwner fails if a restore to m chose a keyspace that had lost its name by then, and a
-// later one had got it, of which this timeline of the backup contains nothing for m. revision is
-// the last one of source.
+// checkNoLaterOwner fails if the chosen keyspace had lost its name to a later one by the requested
+// moment, and this timeline contains nothing of the later one for that moment. revision is the last
+// revision of source.
 func (r *keyspaceRestore) checkNoLaterOwner(ctx context.Context, source keyspaceSource, revision int64) error {
 	a, m := r.account, r.moment
 	id := source.History.ID()

@@ -35,7 +35,7 @@ type archiveSearch struct {
 	names []string
 }
 
-// objectCategory identifies a set of objects of which one may stand for the others. They share a
+// objectCategory identifies objects that are alike, so that one may stand for all. They share a
 // storage class, and are either all needed or all not needed.
 type objectCategory struct {
 	class  storage.Class

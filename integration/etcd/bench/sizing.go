@@ -28,7 +28,7 @@ var (
 // uses on a node: cores, MiB of memory, syncs a second, and GiB written a day. ruleAllowedMiB is
 // the memory that an operator should provide for it.
 const (
-	ruleCores, ruleMiB, ruleSyncs, ruleGiBADay = 0.016, 19, 16, 12
+	ruleCores, ruleMiB, ruleSyncs, ruleGiBADay = 0.02, 13, 14, 12
 	ruleAllowedMiB                             = 46
 )
 

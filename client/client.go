@@ -51,6 +51,8 @@ type shared struct {
 	// anyCluster makes the client accept nodes of any cluster, for a caller that compares the
 	// cluster ids itself.
 	anyCluster bool
+	// addressesConfirmed lets the client connect to other addresses than its endpoints.
+	addressesConfirmed atomic.Bool
 
 	routes        atomic.Pointer[routes]
 	cursor        atomic.Uint64 // rotates anyPeer's choice, to spread the load over equal peers
@@ -85,6 +87,9 @@ func Dial(ctx context.Context, cfg Config) (*Client, error) {
 		return nil, noEffectError("dial", nil, err)
 	}
 	c.setRoutes(newRoutes(r.Routes, c.endpoints))
+	// Confirm the nodes' addresses before they are needed, because the endpoints may be down by
+	// then. After a failure, each dial of such an address tries again.
+	c.spawn(func() { _ = c.confirmAddresses(c.ctx) })
 	c.spawn(c.refreshRoutesLoop)
 	c.spawn(c.redirectSlowCalls)
 	c.spawn(c.followRestores)

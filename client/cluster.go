@@ -143,7 +143,6 @@ func (c *Client) probe(addr string) probeResult {
 	defer bc.close()
 	// Ignore an error: a node that gives no routes still shows that its cluster runs.
 	r, _ := bc.roundTrip(ctx, protocol.KindRoutes)
-	keepOnlyNodeAt(r.Routes, bc.node, addr)
 	return probeResult{cluster: bc.cluster, routes: r.Routes}
 }
 

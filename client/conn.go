@@ -112,6 +112,7 @@ func (bc *bareConn) handshake(ctx context.Context) error {
 	bc.frames = frames
 	bc.node = welcome.Node
 	bc.cluster = welcome.ClusterID
+	bc.run = welcome.Run
 	return stream.SetDeadline(time.Time{})
 }
 

@@ -28,6 +28,7 @@
 //	peer.go, conn.go      dialling one address; the calls on one connection
 //	move.go               replacing a connection before the client's certificate ends
 //	routes.go             the map of shards and leaders
+//	addresses.go          confirming that the nodes' addresses lead to the endpoints' cluster
 //	view.go, survey.go    one node's routes or status; the reports of all nodes
 //	groupnames.go         the names of the named groups in a survey
 //	preflight.go            asking all nodes in reach, before something is given up

@@ -227,6 +227,7 @@ type bareConn struct {
 	frames  *protocol.FrameReader
 	node    wire.NodeID
 	cluster string // the id of the node's cluster; empty if unknown
+	run     uint64 // see protocol.Welcome.Run
 	frame   []byte // the buffer of send
 	// shown is the client's certificate, if a new connection might show another. Else it is nil.
 	shown *x509.Certificate
@@ -273,8 +274,11 @@ func (bc *bareConn) explain(ctx context.Context, err error) error {
 // connect makes one connection within dialTimeout. The host in addr may resolve to several IP
 // addresses. connect takes the first at which a node of the client's cluster answers.
 func (c *Client) connect(ctx context.Context, addr string) (*bareConn, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, dialTimeout, protocol.NoAnswer(dialTimeout))
+	ctx, cancel := withDialTimeout(ctx)
 	defer cancel()
+	if err := c.checkAddress(ctx, addr); err != nil {
+		return nil, err
+	}
 	return c.dialAny(ctx, addr, func(ctx context.Context, to *net.UDPAddr) (*bareConn, error) {
 		bc, err := c.connectTo(ctx, to)
 		if err != nil {
@@ -288,6 +292,10 @@ func (c *Client) connect(ctx context.Context, addr string) (*bareConn, error) {
 		c.dnsCache.Reached(addr, to)
 		return bc, nil
 	})
+}
+
+func withDialTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(ctx, dialTimeout, protocol.NoAnswer(dialTimeout))
 }
 
 // dialAny resolves addr, which is HOST:PORT, and calls dial for its addresses. It returns the first

@@ -22,7 +22,7 @@ func TestSilentNameService(t *testing.T) {
 		<-t.Context().Done()
 		return nil, net.ErrClosed
 	}}
-	c := &Client{shared: &shared{socket: quictest.Loopback(t)}}
+	c := &Client{shared: &shared{endpoints: []string{"node.example:7400"}, socket: quictest.Loopback(t)}}
 	defer c.socket.Close()
 	defer c.dnsCache.Close()
 

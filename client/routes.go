@@ -53,19 +53,6 @@ func newRoutes(t *protocol.Routes, endpoints []string) *routes {
 	return r
 }
 
-// keepOnlyNodeAt edits t, the routes with which node replied at addr. If node is the only one of
-// its cluster, addr replaces its registered address. t may be nil.
-//
-// A copy of such a node's disk works at any address, and still reports the address of its original.
-// The two have the same certificate and cluster id, so a request that followed the registered
-// address would change the wrong cluster. Several nodes cannot work that way, because they need the
-// registered addresses to reach each other.
-func keepOnlyNodeAt(t *protocol.Routes, node wire.NodeID, addr string) {
-	if t != nil && len(t.Nodes) == 1 && t.Nodes[0].Node == node {
-		t.Nodes[0].Address = addr
-	}
-}
-
 // groupOf returns the group of key.
 func (c *Client) groupOf(key []byte) wire.GroupID {
 	return c.routes.Load().shards[wire.ShardOf(key)]

@@ -3,9 +3,7 @@ package client
 import (
 	"context"
 	"fmt"
-	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"flotilla/client/protocol"
@@ -110,40 +108,4 @@ func TestRefreshesGrowRare(t *testing.T) {
 	if got := nextGap(refreshGap, refreshGap*2); got != refreshGap {
 		t.Errorf("wanted now and then, the pause is %v", got)
 	}
-}
-
-// A copy of a single node's disk runs at another address, and still reports that of its original.
-// No request that is meant for the copy may reach the original, even if the copy stops answering.
-func TestTheOnlyNodeIsReachedAtItsEndpoint(t *testing.T) {
-	const original, copied = 1, 2
-	var strayed atomic.Int32
-	atOriginal := func(node wire.NodeID, q *protocol.Request) *protocol.Reply {
-		strayed.Add(1)
-		return success(node, node, q)
-	}
-	atCopy := func(_ wire.NodeID, q *protocol.Request) *protocol.Reply {
-		reply := success(original, original, q)
-		if reply.Routes != nil {
-			reply.Routes.Nodes = reply.Routes.Nodes[:1]
-		}
-		return reply
-	}
-
-	withFakeCluster(t, "copy", original, atOriginal, func(s *fakeCluster) {
-		stop := s.startAt(addressOf(copied), protocol.Welcome{Version: protocol.VersionMax, Node: original}, atCopy)
-		c := s.dial(copied)
-		for range 3 {
-			if _, err := c.Get(s.ctxWithTimeout(time.Second), []byte("key")); err != nil {
-				s.Fatal(err)
-			}
-			synctest.Sleep(refreshInterval)
-		}
-		stop()
-		if _, err := c.Get(s.ctxWithTimeout(time.Minute), []byte("key")); err == nil {
-			s.Error("a read succeeded after the copy had stopped")
-		}
-		if n := strayed.Load(); n > 0 {
-			s.Errorf("%d requests reached the original", n)
-		}
-	})
 }

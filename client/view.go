@@ -77,9 +77,6 @@ func (c *Client) view(ctx context.Context, p *peer, kind protocol.Kind) (protoco
 	if (kind == protocol.KindRoutes && r.Routes == nil) || (kind != protocol.KindRoutes && r.Status == nil) {
 		return protocol.Reply{}, errUnexpected
 	}
-	if cn := p.connected(); cn != nil {
-		keepOnlyNodeAt(r.Routes, cn.node, p.addr)
-	}
 	// p may be cut off from its cluster. avoid makes the client prefer other nodes for a while.
 	if !hasLeader(&r) {
 		p.avoid()

@@ -399,3 +399,12 @@ func needsRealNode(t *task) bool {
 	}
 	return false
 }
+
+// Two servers with the same node id stand for a node and a copy of its disk.
+func TestTheWelcomeTellsANodeFromItsCopy(t *testing.T) {
+	run := func(c *fakeCluster) uint64 { return c.raw(t, c.nodes[0]).hello(t, anyVersion).Run }
+	original, copied := newCluster(t, newBackend(1), 1, defaultLimits()), newCluster(t, newBackend(1), 1, defaultLimits())
+	if first, again, other := run(original), run(original), run(copied); first != again || first == other {
+		t.Errorf("a node gives the runs %d and %d, and its copy %d", first, again, other)
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"math/rand/v2"
 	"net"
 	"net/http"
 	"sync"
@@ -171,6 +172,7 @@ func newServer(host frontedHost, cfg Config, l limits) *Server {
 			Node:      status.Node,
 			Cluster:   status.Cluster,
 			ClusterID: status.ClusterID,
+			Run:       rand.Uint64(),
 		}
 	})
 	return s

@@ -127,8 +127,9 @@ func TestGoldenAdministration(t *testing.T) {
 func TestGoldenGreetings(t *testing.T) {
 	testenv.Golden(t, "hello", AppendHello(nil, Hello{1, 900}))
 	for name, w := range map[string]Welcome{
-		"welcome-3":     {3, 300, "alpha", "0a"},
-		"welcome-no-id": {3, 300, "alpha", ""},
+		"welcome-run":   {3, 300, "alpha", "0a", 7},
+		"welcome-3":     {3, 300, "alpha", "0a", 0},
+		"welcome-no-id": {3, 300, "alpha", "", 0},
 		"welcome-none":  {},
 	} {
 		b := AppendWelcome(nil, w)

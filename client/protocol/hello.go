@@ -16,6 +16,9 @@ type Welcome struct {
 	Cluster string `cut:"text"`
 	// ClusterID is the cluster's id, whereas Cluster is its name.
 	ClusterID string `cut:"text" record:",optional"`
+	// Run is a random number that the node draws at each start. It tells a node from one that runs
+	// on a copy of its disk. Release 0.10 sends none.
+	Run uint64 `record:",optional"`
 }
 
 // Choose returns the highest version that both h and this package speak, 0 if there is none.

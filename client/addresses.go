@@ -1,0 +1,76 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+)
+
+// A node that runs on a copy of another's disk has the same certificate, node id and cluster id as
+// its original. It also reports the registered addresses of the original's cluster, so a request
+// that followed them would change the wrong cluster.
+//
+// A client therefore keeps to its endpoints until it has confirmed that the registered addresses
+// lead to the same cluster. Usually one of the endpoints is itself such an address. But an endpoint
+// may also be an alias, such as a load balancer. The client then compares the process that answers
+// there with the one at that node's registered address (protocol.Welcome.Run).
+
+// checkAddress returns an error if the client must not connect to addr.
+func (c *Client) checkAddress(ctx context.Context, addr string) error {
+	if slices.Contains(c.endpoints, addr) {
+		return nil
+	}
+	return c.confirmAddresses(ctx)
+}
+
+// confirmAddresses returns nil if the registered addresses lead to the cluster of the endpoints.
+// A success lasts, so that the client can still reach the other nodes once its endpoints are down.
+func (c *Client) confirmAddresses(ctx context.Context) error {
+	if c.addressesConfirmed.Load() {
+		return nil
+	}
+	err := c.findEndpointAtItsAddress(ctx)
+	if err == nil {
+		c.addressesConfirmed.Store(true)
+	}
+	return err
+}
+
+// findEndpointAtItsAddress returns nil if the node at some endpoint is also the one at its
+// registered address.
+func (c *Client) findEndpointAtItsAddress(ctx context.Context) error {
+	registered := c.routes.Load().addrs
+	for _, addr := range registered {
+		if slices.Contains(c.endpoints, addr) {
+			return nil
+		}
+	}
+
+	err := errors.New("no endpoint is connected, so none can confirm the address")
+	for _, endpoint := range c.endpoints {
+		if cn := c.peer(endpoint).connected(); cn != nil {
+			if err = c.checkRunsAt(ctx, cn, registered[cn.node]); err == nil {
+				return nil
+			}
+		}
+	}
+	return err
+}
+
+// checkRunsAt returns nil if the process at the other end of cn also answers at addr.
+func (c *Client) checkRunsAt(ctx context.Context, cn *conn, addr string) error {
+	ctx, cancel := withDialTimeout(ctx)
+	defer cancel()
+	other, err := c.dialAny(ctx, addr, c.connectTo)
+	if err != nil {
+		return fmt.Errorf("the client keeps to its endpoints, because node %d does not answer at its registered address %s: %w",
+			cn.node, addr, err)
+	}
+	defer other.close()
+	if other.node != cn.node || other.run != cn.run {
+		return fmt.Errorf("the client keeps to its endpoints, because node %d at %s is not the one at its registered address %s",
+			cn.node, cn.addr, addr)
+	}
+	return nil
+}

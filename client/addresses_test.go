@@ -1,0 +1,68 @@
+package client
+
+import (
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"flotilla/client/protocol"
+	"flotilla/raft/wire"
+)
+
+// unregistered is an address that the routes of the fake cluster do not list.
+var unregistered = addressOf(9)
+
+// A node on a copy of node 1's disk reports the addresses of the original cluster. No request that
+// is meant for the copy may get there, even if the copy has no leader or stops answering.
+func TestAClientOfACopyNeverReachesTheOriginal(t *testing.T) {
+	for name, originalRuns := range map[string]bool{"its original runs": true, "its original is down": false} {
+		var strayed atomic.Int32
+		atOriginal := func(node wire.NodeID, q *protocol.Request) *protocol.Reply {
+			strayed.Add(1)
+			return success(node, 2, q)
+		}
+		atCopy := func(node wire.NodeID, q *protocol.Request) *protocol.Reply {
+			if q.Kind == protocol.KindRoutes {
+				return success(node, wire.NoNode, q)
+			}
+			return nil
+		}
+
+		withFakeCluster(t, name, 0, nil, func(s *fakeCluster) {
+			s.startAs(protocol.Welcome{Version: protocol.VersionMax, Node: 2, Run: 20}, atOriginal)
+			if originalRuns {
+				s.startAs(protocol.Welcome{Version: protocol.VersionMax, Node: 1, Run: 10}, atOriginal)
+			}
+			stop := s.startAt(unregistered, protocol.Welcome{Version: protocol.VersionMax, Node: 1, Run: 11}, atCopy)
+			c := s.dial(9)
+			for range 2 {
+				if _, err := c.Get(s.ctxWithTimeout(time.Minute), []byte("key")); err == nil {
+					s.Error("a read succeeded, although the copy has answered none")
+				}
+				stop()
+			}
+			if n := strayed.Load(); n > 0 {
+				s.Errorf("%d requests reached the original", n)
+			}
+		})
+	}
+}
+
+// The only endpoint is an alias of node 1, such as a load balancer.
+func TestAClientOfAnAliasReachesTheOtherNodes(t *testing.T) {
+	answer := func(node wire.NodeID, q *protocol.Request) *protocol.Reply { return success(node, 1, q) }
+	withFakeCluster(t, "alias", 0, nil, func(s *fakeCluster) {
+		first := protocol.Welcome{Version: protocol.VersionMax, Node: 1, Run: 10}
+		stopAlias, stopFirst := s.startAt(unregistered, first, answer), s.startAs(first, answer)
+		s.startAs(protocol.Welcome{Version: protocol.VersionMax, Node: 2, Run: 20}, answer)
+		c := s.dial(9)
+		synctest.Sleep(time.Second)
+
+		stopAlias()
+		stopFirst()
+		if _, err := c.Get(s.ctxWithTimeout(time.Minute), []byte("key")); err != nil {
+			s.Errorf("node 2 was not reached: %v", err)
+		}
+	})
+}

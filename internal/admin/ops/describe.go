@@ -151,6 +151,9 @@ type DescribedKeyspace struct {
 	// Unchosen lists the declared CAs that are new to the keyspace, and whose home no operator has
 	// chosen.
 	Unchosen []certauth.Unchosen `record:",optional"`
+	// LastLineage identifies the tenant that had the name last, if no keyspace has it now. It is 0
+	// if that is not known.
+	LastLineage uint64 `record:",optional"`
 }
 
 // Access returns who may access the keyspace.

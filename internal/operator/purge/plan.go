@@ -1,6 +1,7 @@
 package purge
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -127,11 +128,49 @@ func (p *Plan) selectGroups(ctx context.Context) error {
 		// Earlier expects a live keyspace under the name, so it may still be a repeat.
 		p.FoundNothing = q.Earlier && !q.isExact()
 		return q.notDeleted(undeleted, all, existing)
-	case !mayBePartial && selected[0].Tenant == 0:
+	case mayBePartial:
+		return nil
+	case selected[0].Tenant == 0:
 		// Even a single group may belong to an earlier tenant, if the last one is already purged.
 		return &UnknownTenantError{Name: q.Name, Groups: groupsOf(selected)}
 	}
+
+	// The backup knows nothing of a tenant that came while it was stopped, or at another location.
+	last, err := p.lastLineage(ctx)
+	if err != nil {
+		return fmt.Errorf("find out which tenant has had the name %s last: %w", q.Name, err)
+	}
+	if k := selected[len(selected)-1]; last != 0 && last != k.Tenant && last != k.Lineage {
+		return &NotFoundError{Name: q.Name, Others: q.describeRest(slices.Concat(others, selected), existing)}
+	}
 	return nil
+}
+
+// lastLineage identifies the tenant that has the name, or had it last. It returns 0 if that is not
+// known. It asks the cluster first, because the saved catalog may be older.
+func (p *Plan) lastLineage(ctx context.Context) (uint64, error) {
+	name := p.request.Name
+	if p.cluster.Client != nil {
+		described, err := ops.Describe.Call(ctx, p.cluster, ops.Declaration{Keyspaces: []ops.DeclaredKeyspace{{Name: name}}})
+		if err != nil {
+			return 0, err
+		}
+		for _, k := range described.Keyspaces {
+			if lineage := cmp.Or(k.Lineage, k.LastLineage); lineage != 0 {
+				return lineage, nil
+			}
+		}
+	}
+
+	saved, err := p.reader.NewestCatalog(ctx)
+	if err != nil {
+		return 0, err
+	}
+	if id, exists := saved.Keyspace(name); exists {
+		g, _ := saved.FindGroup(id)
+		return g.LineageID(saved.Identity.ClusterID), nil
+	}
+	return saved.Reservation(name).Lineage, nil
 }
 
 // listNamesakes returns the name's keyspaces in the backup. If the cluster is deleting one whose

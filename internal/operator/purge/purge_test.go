@@ -108,14 +108,13 @@ func TestAPurgeSelectsOnlyTheDeletedGroupsThatAreMeant(t *testing.T) {
 	}
 }
 
-func TestADeletionIsAdvisedOnlyIfTheNameHadOneTenant(t *testing.T) {
-	live := backupcheck.Running{7: protocol.KeyspaceStatus{Name: "shop", Group: 7, Stage: "live"}}
+func TestTheDeletionOfALiveKeyspaceIsNeverAdvised(t *testing.T) {
 	q := Request{Name: "shop"}
-	if e := q.notDeleted(twoTenants[2:], twoTenants[1:], live); !e.MayAdviseDeletion {
-		t.Error("no deletion is advised for the name's only tenant")
-	}
-	if e := q.notDeleted(twoTenants[2:], twoTenants, live); e.MayAdviseDeletion {
-		t.Error("a deletion is advised, although the earlier tenant may be meant")
+	for stage, want := range map[string]bool{"live": false, "kept": false, "replaced": true} {
+		existing := backupcheck.Running{7: protocol.KeyspaceStatus{Name: "shop", Group: 7, Stage: stage}}
+		if e := q.notDeleted(twoTenants[2:], twoTenants[1:], existing); e.MayAdviseDeletion != want {
+			t.Errorf("a deletion of a %s keyspace is advised: %v, want %v", stage, e.MayAdviseDeletion, want)
+		}
 	}
 }
 

@@ -101,23 +101,14 @@ func (q *Request) notDeleted(undeleted, all []backup.Namesake, existing backupch
 	e.MayAdviseDeletion = true
 	for _, k := range undeleted {
 		e.InCluster = append(e.InCluster, existing[k.Group])
-		e.MayAdviseDeletion = e.MayAdviseDeletion && mayAdviseDeletion(k, existing[k.Group], all)
+		e.MayAdviseDeletion = e.MayAdviseDeletion && mayAdviseDeletion(k, existing[k.Group])
 	}
 	return e
 }
 
 // mayAdviseDeletion reports whether an operator who purges the name must mean k, whose status is
-// present. That is never true of a keyspace that is kept. It is true of a live one only if the name
-// never belonged to another tenant.
-func mayAdviseDeletion(k backup.Namesake, present protocol.KeyspaceStatus, all []backup.Namesake) bool {
-	mayBeAnother := func(other backup.Namesake) bool {
-		return other.Group != k.Group && (other.Tenant != k.Tenant || k.Tenant == 0)
-	}
-	switch stage.Parse(present.Stage) {
-	case stage.Replaced:
-		return k.Tenant != 0
-	case stage.Live:
-		return !slices.ContainsFunc(all, mayBeAnother)
-	}
-	return false
+// present. That holds only for what a restore has left of a known tenant. A live keyspace may be a
+// new tenant's, because the backup need not show that the name has had another.
+func mayAdviseDeletion(k backup.Namesake, present protocol.KeyspaceStatus) bool {
+	return stage.Parse(present.Stage) == stage.Replaced && k.Tenant != 0
 }

@@ -146,7 +146,8 @@ func (r *dryRun) describeKeyspace(want ops.DeclaredKeyspace) ops.DescribedKeyspa
 		} else if err := r.admin.CheckName(want.Name, catalog.Provenance{}); err != nil {
 			k.Reserved = reason(err)
 		}
-		k.Lifted = r.now.Reservation(want.Name).State == catalog.NameLifted
+		reservation := r.now.Reservation(want.Name)
+		k.Lifted, k.LastLineage = reservation.State == catalog.NameLifted, reservation.Lineage
 		// Report whether a keyspace of this name was deleted. WasDeleted also concludes that from
 		// revoked certificates of the name. But a restore records such revocations before the
 		// keyspace's data arrives. So a name that is being restored (NameRefusal is set) does not

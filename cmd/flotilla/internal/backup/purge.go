@@ -191,6 +191,8 @@ func adviseOnUndeleted(e *purge.NotDeletedError) string {
 			deletions = append(deletions, "'flotilla keyspace delete "+k.Name+"'")
 		}
 		steps = append(steps, "first run "+strings.Join(deletions, " and "))
+	} else {
+		steps = append(steps, "only a deleted keyspace can be purged")
 	}
 	for _, command := range e.Purges {
 		steps = append(steps, fmt.Sprintf("'%s' purges a deleted one", command))

@@ -49,6 +49,28 @@ func TestAClientOfACopyNeverReachesTheOriginal(t *testing.T) {
 	}
 }
 
+// The copy's original is registered under a host name. An export must come from the copy, and must
+// not record the copy's address under that name.
+func TestAnExportDoesNotConfirmACopy(t *testing.T) {
+	atCopy := func(node wire.NodeID, q *protocol.Request) *protocol.Reply { return success(node, node, q) }
+	withFakeCluster(t, "copy", 0, nil, func(s *fakeCluster) {
+		s.startAt(unregistered, protocol.Welcome{Version: protocol.VersionMax, Node: 1, Run: 11}, atCopy)
+		c := s.dial(9)
+		synctest.Wait() // Dial's confirmation must not look the name up, which fake time does not allow.
+		byName := &protocol.Routes{Nodes: []protocol.NodeAddress{{Node: 1, Address: "original.example:7400"}}}
+		c.routes.Store(newRoutes(byName, c.endpoints))
+
+		bc, err := c.connectDedicated(s.Context(), c.peerOf(1))
+		if err != nil {
+			s.Fatal(err)
+		}
+		bc.close()
+		if names := c.dnsCache.Names(); len(names) > 0 {
+			s.Errorf("the client has addresses for the names %v", names)
+		}
+	})
+}
+
 // The only endpoint is an alias of node 1, such as a load balancer.
 func TestAClientOfAnAliasReachesTheOtherNodes(t *testing.T) {
 	answer := func(node wire.NodeID, q *protocol.Request) *protocol.Reply { return success(node, 1, q) }

@@ -238,6 +238,10 @@ func (c *Client) connectDedicated(ctx context.Context, p *peer) (*bareConn, erro
 // puts its IP address into the cache of names, under the host name of the node that answers there.
 // An export can then reach that node without a lookup.
 func (c *Client) hintFromEndpoints() {
+	// A hint would lead confirmAddresses back to the endpoint, and so let a copy confirm itself.
+	if !c.addressesConfirmed.Load() {
+		return
+	}
 	for _, addr := range c.endpoints {
 		if cn := c.peer(addr).connected(); cn != nil {
 			c.dnsCache.Hint(c.routes.Load().addrs[cn.node], cn.qc.RemoteAddr().String())

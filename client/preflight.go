@@ -114,19 +114,23 @@ func (run *preflightRun) answerAt(ctx context.Context, addr string) preflight.An
 }
 
 // result returns the answers sorted by node. Of a node that has answered at several addresses, it
-// keeps one answer, and prefers one with a report.
+// keeps one answer. It prefers an endpoint's, because that node may be a copy of the one at the
+// registered address, and then one with a report.
 func (run *preflightRun) result() preflight.Answers {
-	lacksReport := func(a preflight.Answer) int {
-		if a.Report == nil {
-			return 1
+	rank := func(a preflight.Answer) (rank int) {
+		if !slices.Contains(run.client.endpoints, a.Address) {
+			rank += 2
 		}
-		return 0
+		if a.Report == nil {
+			rank++
+		}
+		return rank
 	}
 	slices.SortFunc(run.answers, func(a, b preflight.Answer) int {
 		return cmp.Or(
 			cmp.Compare(a.Node, b.Node),
 			cmp.Compare(a.ClusterID, b.ClusterID),
-			cmp.Compare(lacksReport(a), lacksReport(b)),
+			cmp.Compare(rank(a), rank(b)),
 			cmp.Compare(a.Address, b.Address),
 		)
 	})

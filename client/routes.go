@@ -80,7 +80,17 @@ func (c *Client) knowsAddr(n wire.NodeID) bool { return c.routes.Load().addrs[n]
 
 // peerOf returns the peer of node n, or nil if its address is not known. A peer is an address with
 // the state of the client's connection to it.
+//
+// Until the registered addresses are confirmed, an endpoint at which n has answered comes first.
 func (c *Client) peerOf(n wire.NodeID) *peer {
+	if !c.addressesConfirmed.Load() {
+		for _, endpoint := range c.endpoints {
+			p := c.peer(endpoint)
+			if cn := p.connected(); cn != nil && cn.node == n {
+				return p
+			}
+		}
+	}
 	if addr := c.routes.Load().addrs[n]; addr != "" {
 		return c.peer(addr)
 	}

@@ -124,10 +124,20 @@ func TestGoldenAdministration(t *testing.T) {
 	}
 }
 
+// A client of version 9 refuses a welcome with a further field.
+func TestAWelcomeOfVersion9HasNoRun(t *testing.T) {
+	without := Welcome{Version: 9, Node: 300, Cluster: "alpha", ClusterID: "0a"}
+	with := without
+	with.Run = 7
+	if got, want := AppendWelcome(nil, with), AppendWelcome(nil, without); string(got) != string(want) {
+		t.Errorf("it is written as %x, want %x", got, want)
+	}
+}
+
 func TestGoldenGreetings(t *testing.T) {
 	testenv.Golden(t, "hello", AppendHello(nil, Hello{1, 900}))
 	for name, w := range map[string]Welcome{
-		"welcome-run":   {3, 300, "alpha", "0a", 7},
+		"welcome-run":   {10, 300, "alpha", "0a", 7},
 		"welcome-3":     {3, 300, "alpha", "0a", 0},
 		"welcome-no-id": {3, 300, "alpha", "", 0},
 		"welcome-none":  {},

@@ -17,9 +17,12 @@ type Welcome struct {
 	// ClusterID is the cluster's id, whereas Cluster is its name.
 	ClusterID string `cut:"text" record:",optional"`
 	// Run is a random number that the node draws at each start. It tells a node from one that runs
-	// on a copy of its disk. Release 0.10 sends none.
+	// on a copy of its disk. It is 0 below version 10.
 	Run uint64 `record:",optional"`
 }
+
+// firstVersionWithRun is the first version whose readers accept Welcome.Run.
+const firstVersionWithRun Version = 10
 
 // Choose returns the highest version that both h and this package speak, 0 if there is none.
 func (h Hello) Choose() Version {
@@ -38,8 +41,13 @@ func DecodeHello(body []byte) (h Hello, err error) {
 	return h, err
 }
 
-// AppendWelcome appends the body of a frame with w.
-func AppendWelcome(dst []byte, w Welcome) []byte { return codec.Append(dst, &w, kindHello) }
+// AppendWelcome appends the body of a frame with w, in the form of w.Version.
+func AppendWelcome(dst []byte, w Welcome) []byte {
+	if w.Version < firstVersionWithRun {
+		w.Run = 0
+	}
+	return codec.Append(dst, &w, kindHello)
+}
 
 // DecodeWelcome reads the body of a server's first frame. Errors are *wire.DecodeError.
 func DecodeWelcome(body []byte) (w Welcome, err error) {

@@ -6,7 +6,7 @@ const ALPN = "flotilla-client/1"
 // The versions of the protocol this package speaks.
 const (
 	VersionMin Version = 9
-	VersionMax Version = 9
+	VersionMax Version = 10
 	// OldestRelease is the first release of flotilla that speaks VersionMin.
 	OldestRelease = "0.9"
 )

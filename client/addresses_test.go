@@ -49,6 +49,32 @@ func TestAClientOfACopyNeverReachesTheOriginal(t *testing.T) {
 	}
 }
 
+// The copy has moved node 1 to its endpoint, and still lists the original's address of node 2.
+func TestAClientOfAMovedCopyNeverReachesTheOriginal(t *testing.T) {
+	var strayed atomic.Int32
+	atOriginal := func(node wire.NodeID, q *protocol.Request) *protocol.Reply {
+		if q.Kind != protocol.KindRoutes {
+			strayed.Add(1)
+		}
+		return success(node, 2, q)
+	}
+	atCopy := func(node wire.NodeID, q *protocol.Request) *protocol.Reply {
+		if q.Kind != protocol.KindRoutes {
+			return nil
+		}
+		reply := success(node, wire.NoNode, q)
+		reply.Routes.Nodes[0].Address = unregistered
+		return reply
+	}
+	withFakeCluster(t, "moved", 0, nil, func(s *fakeCluster) {
+		s.startAs(protocol.Welcome{Version: protocol.VersionMax, Node: 2, Run: 20}, atOriginal)
+		s.startAt(unregistered, protocol.Welcome{Version: protocol.VersionMax, Node: 1, Run: 11}, atCopy)
+		if _, err := s.dial(9).Get(s.ctxWithTimeout(time.Minute), []byte("key")); err == nil || strayed.Load() > 0 {
+			s.Errorf("the read returns %v, and %d requests reached the original", err, strayed.Load())
+		}
+	})
+}
+
 // The copy's original is registered under a host name. An export must come from the copy, and must
 // not record the copy's address under that name.
 func TestAnExportDoesNotConfirmACopy(t *testing.T) {

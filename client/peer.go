@@ -271,14 +271,9 @@ func (bc *bareConn) explain(ctx context.Context, err error) error {
 	return fmt.Errorf("%w: %w", errLost, cmp.Or(context.Cause(bc.qc.Context()), err))
 }
 
-// connect makes one connection within dialTimeout. The host in addr may resolve to several IP
-// addresses. connect takes the first at which a node of the client's cluster answers.
-func (c *Client) connect(ctx context.Context, addr string) (*bareConn, error) {
-	ctx, cancel := withDialTimeout(ctx)
-	defer cancel()
-	if err := c.checkAddress(ctx, addr); err != nil {
-		return nil, err
-	}
+// connectInCluster makes one connection. The host in addr may resolve to several IP addresses. It
+// takes the first at which a node with the id of the client's cluster answers.
+func (c *Client) connectInCluster(ctx context.Context, addr string) (*bareConn, error) {
 	return c.dialAny(ctx, addr, func(ctx context.Context, to *net.UDPAddr) (*bareConn, error) {
 		bc, err := c.connectTo(ctx, to)
 		if err != nil {

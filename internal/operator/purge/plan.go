@@ -47,9 +47,9 @@ type Plan struct {
 // Prepare decides what to erase, and changes nothing. c.Client must be nil unless the cluster
 // writes to the timeline that reader reads.
 //
-// Its refusals are *NotFoundError, *NotDeletedError and *UnknownTenantError. It returns a plan with
-// an error too. Such a plan must not be executed, but if FoundNothing is set, its Subject and Gone
-// are valid.
+// Its refusals are *NotFoundError, *NotDeletedError, *UnknownTenantError and *OutdatedCatalogError.
+// It returns a plan with an error too. Such a plan must not be executed, but if FoundNothing is
+// set, its Subject and Gone are valid.
 func Prepare(ctx context.Context, c backupcheck.Cluster, reader Backup, q Request) (*Plan, error) {
 	p := &Plan{request: q, cluster: c, reader: reader}
 	p.search.Plan = p
@@ -135,15 +135,32 @@ func (p *Plan) selectGroups(ctx context.Context) error {
 		return &UnknownTenantError{Name: q.Name, Groups: groupsOf(selected)}
 	}
 
-	// The backup knows nothing of a tenant that came while it was stopped, or at another location.
+	notes := q.describeRest(slices.Concat(others, selected), existing)
+	return p.checkIsLastTenant(ctx, selected[len(selected)-1], notes)
+}
+
+// checkIsLastTenant refuses a purge by name alone unless k is the name's last tenant. The backup
+// knows nothing of a tenant that came while it was stopped, or at another location. notes describe
+// all keyspaces of the name that the backup has.
+func (p *Plan) checkIsLastTenant(ctx context.Context, k backup.Namesake, notes []string) error {
+	q := &p.request
 	last, err := p.lastLineage(ctx)
 	if err != nil {
 		return fmt.Errorf("find out which tenant has had the name %s last: %w", q.Name, err)
 	}
-	if k := selected[len(selected)-1]; last != 0 && last != k.Tenant && last != k.Lineage {
-		return &NotFoundError{Name: q.Name, Others: q.describeRest(slices.Concat(others, selected), existing)}
+	if last != 0 && last != k.Tenant && last != k.Lineage {
+		return &NotFoundError{Name: q.Name, Others: notes}
 	}
-	return nil
+	if p.cluster.Client != nil || q.Force {
+		return nil
+	}
+
+	// The saved catalog is current only while a cluster uploads to it.
+	isCurrent, err := p.reader.HasWriter(ctx, func() (bool, error) { return false, nil })
+	if err == nil && !isCurrent {
+		return &OutdatedCatalogError{Name: q.Name, Others: notes}
+	}
+	return err
 }
 
 // lastLineage identifies the tenant that has the name, or had it last. It returns 0 if that is not

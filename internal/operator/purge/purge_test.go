@@ -96,7 +96,7 @@ func TestAPurgeSelectsOnlyTheDeletedGroupsThatAreMeant(t *testing.T) {
 		"its group":               {Request{Group: 3}, noTenants, groups{3}, groups{3}, nil},
 	} {
 		c.q.Name = "shop"
-		b := &fakeBackup{namesakes: c.namesakes, deleted: c.deleted}
+		b := &fakeBackup{namesakes: c.namesakes, deleted: c.deleted, hasWriter: true}
 		plan, err := Prepare(t.Context(), backupcheck.Cluster{}, b, c.q)
 		if c.refusal != nil {
 			if !c.refusal(err) {

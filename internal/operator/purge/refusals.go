@@ -44,6 +44,19 @@ func (e *UnknownTenantError) Error() string {
 		e.Groups, e.Name)
 }
 
+// OutdatedCatalogError means that only the saved catalog says who had the name last, and that no
+// cluster keeps that catalog up to date.
+type OutdatedCatalogError struct {
+	Name string
+	// Others describes the keyspaces of the name that the backup holds.
+	Others []string
+}
+
+// Error gives the reason for the refusal.
+func (e *OutdatedCatalogError) Error() string {
+	return fmt.Sprintf("no cluster uploads to this backup, so it may not know the last tenant of %s", e.Name)
+}
+
 // NotDeletedError means that selected keyspaces still exist.
 type NotDeletedError struct {
 	Name   string

@@ -176,6 +176,9 @@ func classifyPlanError(ctx context.Context, reader *backup.Reader, err error) er
 	if e, ok := errors.AsType[*purge.NotDeletedError](err); ok {
 		return exit.New(exit.Refused, err, adviseOnUndeleted(e))
 	}
+	if e, ok := errors.AsType[*purge.OutdatedCatalogError](err); ok {
+		return exit.New(exit.Refused, err, strings.Join(e.Others, "; "))
+	}
 	if exit.HasCause[*purge.UnknownTenantError](err) {
 		return exit.New(exit.Refused, err, "give --identity if the backup is encrypted, or choose one with --group")
 	}

@@ -30,7 +30,7 @@ func buildWithNovelSetting(t *testing.T) string {
 		value: boolValue("novel", wordOff, wordOn, func(w *catalog.Settings) *bool { return &w.Novel })},`
 	for file, edits := range map[string]map[string]string{
 		"../internal/format/level/lookup.go": {
-			"op != 0;": fmt.Sprintf("op != 0 && op != %d && op != %d;", mvccwire.OpDeleteRange, mvccwire.OpSetQuota),
+			"op != 0 &&": fmt.Sprintf("op != 0 && op != %d && op != %d &&", mvccwire.OpDeleteRange, mvccwire.OpSetQuota),
 		},
 		"../catalog/settings.go": {
 			"AuditWrites bool": "AuditWrites, Novel bool",

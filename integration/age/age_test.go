@@ -36,6 +36,8 @@ const (
 	// perPastTenant is what docs/reference/limits.md allows a past tenant in each copy of the
 	// catalog: its name, and 10 bytes.
 	perPastTenant = float64(len("tenant-00000") + 10)
+	// anchors is how many saved catalogs the backup's coordinator keeps in memory, to make diffs.
+	anchors = 3
 	// buffers allows for the bounded ones that may still be filling: the frames kept for resending,
 	// the lines kept for a debug bundle, and the certificates of closed connections. Those alone
 	// take 350 KB a quarter.
@@ -104,7 +106,7 @@ func compare(t *testing.T, quarters *[4]quarter, gone float64) {
 		// The figure may grow by a share of itself and by an amount.
 		share, amount float64
 	}{
-		{"bytes on the heap", func(q *quarter) float64 { return q.heap.mean() }, 0, buffers + nodes*names},
+		{"bytes on the heap", func(q *quarter) float64 { return q.heap.mean() }, 0, buffers + (nodes+anchors)*names},
 		{"goroutines", func(q *quarter) float64 { return q.goroutines.mean() }, 0.05, 0},
 		{"rows in the catalog", func(q *quarter) float64 { return q.rows.mean() }, 0.1, 0},
 		{"files of the nodes", func(q *quarter) float64 { return q.files.mean() }, 0.02, 0},

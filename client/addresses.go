@@ -103,7 +103,8 @@ func (c *Client) findEndpointAtItsAddress(ctx context.Context) error {
 	err := errors.New("no endpoint is connected, so none can confirm the address")
 	for _, endpoint := range c.endpoints {
 		if cn := c.peer(endpoint).connected(); cn != nil {
-			if err = c.checkRunsAt(ctx, cn, registered[cn.node]); err == nil {
+			err = c.checkRunsAt(ctx, cn, registered[cn.node])
+			if err == nil {
 				return nil
 			}
 		}

@@ -82,7 +82,8 @@ func TestAnExportDoesNotConfirmACopy(t *testing.T) {
 	withFakeCluster(t, "copy", 0, nil, func(s *fakeCluster) {
 		s.startAt(unregistered, protocol.Welcome{Version: protocol.VersionMax, Node: 1, Run: 11}, atCopy)
 		c := s.dial(9)
-		synctest.Wait() // Dial's confirmation must not look the name up, which fake time does not allow.
+		// Let Dial's confirmation begin first, because fake time allows no lookup of a name.
+		synctest.Wait()
 		byName := &protocol.Routes{Nodes: []protocol.NodeAddress{{Node: 1, Address: "original.example:7400"}}}
 		c.routes.Store(newRoutes(byName, c.endpoints))
 

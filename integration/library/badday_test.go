@@ -136,7 +136,15 @@ type unrestorableCounter struct{ *persistentCounter }
 
 func (unrestorableCounter) Restore(flotilla.Index, io.Reader) error { return errors.New("a bad day") }
 
-func TestRestoreBesideNewerFiles(t *testing.T) {
+func TestRestoreBesideNewerFiles(t *testing.T) { restoreBesideNewerFiles(t, 0) }
+
+// A restore begins its log above the old cluster's. Only the files of a later restore are still
+// ahead of it, so that the engine would take them for the restored state.
+func TestRestoreBesideTheFilesOfALaterRestore(t *testing.T) { restoreBesideNewerFiles(t, 1<<61) }
+
+// restoreBesideNewerFiles restores a node whose machine has kept later writes. indexGap is added to
+// the index that the machine has applied.
+func restoreBesideNewerFiles(t *testing.T, indexGap flotilla.Index) {
 	for _, firstStart := range []string{"works", "has no machine", "fails in Restore", "cannot copy"} {
 		t.Run(firstStart, func(t *testing.T) {
 			simulated(t, 1, func(t *testing.T, old *testCluster) {
@@ -147,6 +155,7 @@ func TestRestoreBesideNewerFiles(t *testing.T) {
 				path, _ := old.save()
 				add(t, old.hosts[1], 1, 994)
 				old.closeAll()
+				m.applied += indexGap
 
 				c := old.another(1)
 				var machine flotilla.StateMachine

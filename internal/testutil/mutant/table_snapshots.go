@@ -91,7 +91,7 @@ var snapshotsFaults = []Mutant{
 	{
 		Name:   "restore-without-copy",
 		Breaks: "replaces a machine's newer state by the backup's without a copy",
-		Killer: "integration/library TestRestoreBesideNewerFiles",
+		Killer: "integration/library TestRestoreBesideTheFilesOfALaterRestore",
 		Edits: []Edit{{
 			"internal/host/machines/foreignstate.go",
 			"err != nil && need != copyOptional",
@@ -101,7 +101,7 @@ var snapshotsFaults = []Mutant{
 	{
 		Name:   "restore-keeps-newer-state",
 		Breaks: "leaves a machine's newer state in place after a restore",
-		Killer: "integration/library TestRestoreBesideNewerFiles",
+		Killer: "integration/library TestRestoreBesideTheFilesOfALaterRestore",
 		Edits: []Edit{{
 			"internal/host/machines/foreignstate.go",
 			"if need == copyAndReplace {",

@@ -16,6 +16,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	testprobe "flotilla/internal/host/probe"
+	"flotilla/internal/testutil/admintest"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"
@@ -431,10 +432,11 @@ func TestAuditRecordsTheLastPackOfADeletedKeyspace(t *testing.T) {
 		c.sort()
 		last := c.added("packs/*", func() {
 			c.putAndShip(g, "last")
-			c.delete("a")
+			// An orderly deletion would save the last revision, which shows the loss too.
+			check(t, admintest.Of(c.nodes[1].Host).ForceDeleteKeyspace(t.Context(), "a"))
+			c.wait(2 * contents.ShipInterval)
 		})
-		// An orderly deletion leaves a watermark itself. One that is forced, or whose leader dies,
-		// need not.
+		// A forced deletion need not leave a watermark.
 		c.remove(c.files("whole/*")...)
 		c.audit()
 		c.killAll()

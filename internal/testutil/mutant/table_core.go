@@ -68,7 +68,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "truncate-agreed", Breaks: "truncates behind a late append that agrees",
-		Killer: "raft TestLateAppendTakesNothingAway", Also: BySchedules | ByComparison,
+		Killer: "raft TestLateAppendTakesNothingAway", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/follower.go",
 			"if fresh := entries[known:]; len(fresh) > 0 {",

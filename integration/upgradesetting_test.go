@@ -27,7 +27,7 @@ func buildWithNovelSetting(t *testing.T) string {
 	}
 	dir, replaced := t.TempDir(), map[string]string{}
 	const novelSetting = `{Name: "novel", Scope: Keyspace,
-		value: boolValue("novel", wordOff, wordOn, func(w *catalog.Settings) *bool { return &w.Novel })},`
+		value: boolValue("novel", wordOff, wordOn, func(w *catalog.GroupSettings) *bool { return &w.Novel })},`
 	for file, edits := range map[string]map[string]string{
 		"../internal/format/level/lookup.go": {
 			"op != 0 &&": fmt.Sprintf("op != 0 && op != %d && op != %d &&", mvccwire.OpDeleteRange, mvccwire.OpSetQuota),
